@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use serde::ser::SerializeStruct;
 use tarn_client::ConnectFault;
-use tarn_metadata::failback::FailbackPhase;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::limit::CopyLimit;
 use tarn_mirror_model::notice::{Attention, Cause, Notice};
@@ -51,6 +51,12 @@ impl MirrorMemory {
         Omission::from_differences(differences).filter(|_| !has_begun)
     }
 
+    /// Whether the cutover of a failback has ended the writes to the topic.
+    pub(crate) fn is_cut_over(&self, topic: &str) -> bool {
+        let progress = self.progress.get(topic);
+        progress.is_some_and(|progress| progress.cutover == Cutover::Done)
+    }
+
     /// Adds the response of one broker.
     pub(crate) fn add(&mut self, mirror: &DescribedMirror) {
         if self.failing_items.is_empty() {
@@ -71,6 +77,7 @@ impl MirrorMemory {
             });
             let progress = FailbackProgress {
                 phase: FailbackPhase::from_code(recovery.phase).unwrap_or_default(),
+                cutover: Cutover::from_code(recovery.cutover).unwrap_or_default(),
                 is_caught_up: recovery.is_caught_up,
                 rejection,
             };

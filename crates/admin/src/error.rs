@@ -5,6 +5,8 @@ use tarn_client::{ClientError, ConnectFault};
 use tarn_types::NodeId;
 use tarn_wire::ErrorCode;
 
+use crate::failback_choices::{self, OpenChoice};
+
 // The numbers of the protocol revision of April 2026.
 const UNKNOWN_MIRROR: ErrorCode = ErrorCode(136);
 const MIRROR_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(143);
@@ -68,6 +70,9 @@ pub enum AdminError {
     /// The state of the cluster does not allow the workflow.
     #[error("{0}")]
     Precondition(String),
+    /// A failback would end wrong until the operator has made these choices.
+    #[error("{}.\n{}", failback_choices::heading(.0), failback_choices::text(.0).trim_end())]
+    OpenChoices(Vec<OpenChoice>),
     /// A condition that is not met yet. The step may succeed when it is retried.
     #[error("{0}")]
     Retriable(String),
@@ -151,7 +156,9 @@ impl AdminError {
             }
             Rejected { code, .. } if code.is_retriable() => ErrorKind::Unavailable,
             Rejected { code, .. } if *code == UNKNOWN_MIRROR => ErrorKind::NotFound,
-            Rejected { .. } | HiddenMirror(_) | Precondition(_) => ErrorKind::Rejected,
+            Rejected { .. } | HiddenMirror(_) | Precondition(_) | OpenChoices(_) => {
+                ErrorKind::Rejected
+            }
             UnknownMirror(_) | UnknownTopics(_) | NotAtSource(_) | NoMatch(_) | NotFound(_) => {
                 ErrorKind::NotFound
             }

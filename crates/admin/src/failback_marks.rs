@@ -1,15 +1,18 @@
 //! What a failback stores with its topics, so that a later verdict can continue it. The brokers
 //! keep each set as a number, so a bit never changes its meaning.
 
-use tarn_metadata::failback::FailbackPhase;
-
-/// The default of `--max-padding`.
-pub const MAX_PADDING_DEFAULT: i64 = 10_000_000;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 
 /// The bit among the options of a run of 0.5.0 or earlier that could replace logs on Kafka.
 pub(crate) const REPLACES_LOGS: i16 = 128;
 
-/// An option of `tarn mirror failback`, with its bit.
+/// The bit among the options of each topic that `--skip-lost` names.
+pub const SKIPS_LOST: i16 = 8_192;
+/// The bit among the differences of a topic for which Kafka has a new one. Releases up to 0.5.0
+/// have also stored the four lower bits.
+pub const OTHER_TOPIC_ID: i16 = 16;
+
+/// An option of `tarn mirror failback`, with its bit. Releases up to 0.5.0 have also stored 32.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i16)]
 pub enum StoredOption {
@@ -23,32 +26,49 @@ pub enum StoredOption {
     CopyAcls = 8,
     /// `--accept-removal`.
     AcceptRemoval = 16,
-    /// `--resume-mirroring`.
-    ResumeMirroring = 32,
     /// `--to-bootstrap-server`. The address is not stored.
     OtherAddress = 64,
+    /// `--reconcile-tables=false`.
+    KeepTables = 256,
+    /// `--copy-new-topics=false`.
+    LeaveNewTopics = 512,
+    /// `--copy-configs=false`.
+    KeepConfigs = 1_024,
+    /// `--copy-acls=false`.
+    KeepAcls = 2_048,
+    /// `--keep-offsets=false`.
+    ChangeOffsets = 4_096,
 }
 
 impl StoredOption {
     /// All options, in the order in which commands list them.
-    pub const ALL: [StoredOption; 7] = [
+    pub const ALL: [StoredOption; 11] = [
         Self::ReconcileTables,
+        Self::KeepTables,
+        Self::ChangeOffsets,
         Self::CopyNewTopics,
+        Self::LeaveNewTopics,
         Self::CopyConfigs,
+        Self::KeepConfigs,
         Self::CopyAcls,
+        Self::KeepAcls,
         Self::AcceptRemoval,
-        Self::ResumeMirroring,
         Self::OtherAddress,
     ];
 
-    pub(crate) fn flag(self) -> &'static str {
+    /// The option as it is typed.
+    pub fn flag(self) -> &'static str {
         match self {
             Self::ReconcileTables => "--reconcile-tables",
             Self::CopyNewTopics => "--copy-new-topics",
             Self::CopyConfigs => "--copy-configs",
             Self::CopyAcls => "--copy-acls",
             Self::AcceptRemoval => "--accept-removal",
-            Self::ResumeMirroring => "--resume-mirroring",
+            Self::KeepTables => "--reconcile-tables=false",
+            Self::LeaveNewTopics => "--copy-new-topics=false",
+            Self::KeepConfigs => "--copy-configs=false",
+            Self::KeepAcls => "--copy-acls=false",
+            Self::ChangeOffsets => "--keep-offsets=false",
             Self::OtherAddress => "--to-bootstrap-server HOST:PORT",
         }
     }
@@ -59,28 +79,9 @@ impl StoredOption {
             Self::ReconcileTables => Some("replaces Kafka's values in compacted topics"),
             Self::CopyConfigs => Some("replaces Kafka's topic configs"),
             Self::CopyAcls => Some("deletes the applications' ACLs that only Kafka has"),
-            Self::CopyNewTopics
-            | Self::AcceptRemoval
-            | Self::ResumeMirroring
-            | Self::OtherAddress => None,
+            _ => None,
         }
     }
-}
-
-/// What differs between the clusters after a failback, with its bit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(i16)]
-pub enum Difference {
-    /// Keys of compacted topics have different values.
-    Tables = 1,
-    /// Topics that were created on Tarn were not copied.
-    Topics = 2,
-    /// Topic configs differ.
-    Configs = 4,
-    /// ACLs differ.
-    Acls = 8,
-    /// Kafka has new topics in place of the mirrored ones.
-    TopicIds = 16,
 }
 
 /// The options of a topic's latest run, and what the latest finished one has left.
@@ -88,7 +89,7 @@ pub enum Difference {
 pub struct FailbackMarks {
     /// A set of [`StoredOption`] bits.
     pub options: i16,
-    /// A set of [`Difference`] bits.
+    /// It can have [`OTHER_TOPIC_ID`].
     pub differences: i16,
 }
 
@@ -103,8 +104,8 @@ impl FailbackMarks {
         options.filter(|option| self.has(*option)).collect()
     }
 
-    pub(crate) fn left(self, difference: Difference) -> bool {
-        self.differences & difference as i16 != 0
+    pub(crate) fn has_other_topic_id(self) -> bool {
+        self.differences & OTHER_TOPIC_ID != 0
     }
 }
 
@@ -112,6 +113,7 @@ impl FailbackMarks {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct FailbackProgress {
     pub(crate) phase: FailbackPhase,
+    pub(crate) cutover: Cutover,
     /// Whether the copy of the latest run has caught up with the applications.
     pub(crate) is_caught_up: bool,
     /// `None` if a run has begun since the latest rejection.

@@ -1,6 +1,6 @@
 //! What Tarn stores about failbacks, as far as other commands read or change it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -11,7 +11,7 @@ use tarn_mirror_model::notice::Cause;
 use tarn_wire::Str;
 use tarn_wire::messages::FailbackMirrorTopicsRequest;
 
-use crate::brokers::{Brokers, Key, Result};
+use crate::brokers::Result;
 use crate::client::Admin;
 use crate::describe::{Description, topics_to_unfence};
 use crate::error::AdminError;
@@ -39,7 +39,6 @@ struct Checkpoint {
     returned_at: Option<i64>,
     kafka_only: KafkaOnly,
     replacement: Option<Replacement>,
-    differing_keys: Option<i64>,
 }
 
 #[derive(Deserialize)]
@@ -60,21 +59,12 @@ pub(crate) struct CopyPosition {
     /// Identifies the failover.
     pub(crate) failed_over_at_ms: i64,
     next: TarnPosition,
-    kafka_next: i64,
-    kafka_only: KafkaOnlyEnd,
     replacement: Option<IgnoredAny>,
-    returned_at: Option<i64>,
-    kept: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
 struct TarnPosition {
     offset: i64,
-}
-
-#[derive(Deserialize)]
-struct KafkaOnlyEnd {
-    to: i64,
 }
 
 impl CopyPosition {
@@ -91,17 +81,6 @@ impl CopyPosition {
     /// Whether a run of an earlier release has chosen to replace Kafka's log.
     pub(crate) fn has_replacement(&self) -> bool {
         self.replacement.is_some()
-    }
-
-    /// Whether the copy has Tarn's offsets.
-    pub(crate) fn keeps_offsets(&self) -> bool {
-        self.kept.is_some()
-    }
-
-    /// Whether Kafka has accepted records after the complete copy.
-    pub(crate) fn has_later_records_on_kafka(&self, kafka_end: Option<i64>) -> bool {
-        let has_read_later_records = self.returned_at.is_some_and(|end| self.kafka_only.to > end);
-        has_read_later_records || kafka_end > Some(self.kafka_next)
     }
 }
 
@@ -144,18 +123,6 @@ impl CopyStart {
     }
 }
 
-/// The number of keys that differed in each compacted partition when a failback last compared it.
-pub(crate) async fn differing_keys(tarn: &Brokers, mirror: &str) -> Result<BTreeMap<Key, i64>> {
-    let mut counts = BTreeMap::new();
-    for (key, (_, stored)) in tarn.committed(&checkpoint_group(mirror)).await? {
-        let checkpoint = serde_json::from_str::<Checkpoint>(&stored).ok();
-        if let Some(keys) = checkpoint.and_then(|checkpoint| checkpoint.differing_keys) {
-            counts.insert(key, keys);
-        }
-    }
-    Ok(counts)
-}
-
 /// The topics that have failed over, and those that were created since and are not released.
 fn returnable_topics(description: &Description) -> BTreeSet<&str> {
     let failed_over = description.rows.iter().filter(|row| row.is_removed());
@@ -172,6 +139,13 @@ fn returnable_topics(description: &Description) -> BTreeSet<&str> {
 }
 
 impl Admin {
+    /// The topics that were created since a failover, have records, and wait for a failback.
+    pub async fn new_topics(&self, mirror: &str) -> Result<BTreeSet<String>> {
+        let notices = self.describe(Some(mirror)).await?.notices.into_iter();
+        let new = notices.filter(|row| row.notice.cause == Cause::NewTopic);
+        Ok(new.map(|row| row.notice.item.to_string()).collect())
+    }
+
     /// Whether the failback of one of these sorted `topics` is known to have begun.
     pub(crate) async fn has_failback(&self, mirror: &str, topics: &[String]) -> bool {
         let request = FailbackMirrorTopicsRequest {
@@ -231,8 +205,8 @@ impl Admin {
         let _ = tokio::time::timeout(REJECTION_WAIT_MAX, record).await;
     }
 
-    /// Declares that no failback of these topics is pending. That stops a running one, and their
-    /// tombstones expire as usual.
+    /// Declares that no failback of these topics is pending. That stops a running one and ends its
+    /// cutover, and their tombstones expire as usual.
     pub async fn release_failback(&self, mirror: &str, topics: &[String]) -> Result<()> {
         let request = FailbackMirrorTopicsRequest {
             mirror_name: mirror.into(),

@@ -71,11 +71,7 @@ impl Admin {
     }
 
     /// A partition counts as written unless its leader reports that it is not.
-    pub(crate) async fn excluded_with_new_records(
-        &self,
-        mirror: &str,
-        rows: &[PartitionRow],
-    ) -> Vec<String> {
+    async fn excluded_with_new_records(&self, mirror: &str, rows: &[PartitionRow]) -> Vec<String> {
         let excluded = || rows.iter().filter(|row| row.is_excluded());
         let topics = topics_of(excluded());
         if topics.is_empty() {

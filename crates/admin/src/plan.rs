@@ -14,7 +14,7 @@ use crate::applications::{self, Stage};
 use crate::client::Admin;
 use crate::cluster_plan::ClusterPlan;
 use crate::consistent::Consistency;
-use crate::describe::{Description, PartitionRow, topics_to_unfence};
+use crate::describe::{Description, MirrorMemory, PartitionRow, topics_to_unfence};
 use crate::error::AdminError;
 use crate::late_fence::TopicFence;
 use crate::loss::Loss;
@@ -63,6 +63,9 @@ pub struct ChangeReport {
     pub topics: Vec<String>,
     /// Topics that already have the requested state.
     pub unchanged: Vec<String>,
+    /// Those of them that reject writes after the cutover of a failback, until this failover.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cut_over: Vec<String>,
     /// Topics that are rejected.
     pub failed: Vec<TopicFailure>,
     /// What a failover has lost.
@@ -99,6 +102,11 @@ impl ChangeReport {
             None => self.topics.push(topic),
             Some(error) => self.failed.push(TopicFailure { topic, error }),
         }
+    }
+
+    fn note_cutovers(&mut self, memory: &MirrorMemory) {
+        self.cut_over.clone_from(&self.unchanged);
+        self.cut_over.retain(|topic| memory.is_cut_over(topic));
     }
 
     /// Call it once the report has its consistency.
@@ -274,6 +282,9 @@ impl Admin {
                 (Effect::NotApplicable(reason), _) => Some(reason.into()),
             };
             expected.add(TopicResult { topic, error });
+        }
+        if let Some(description) = description.as_ref().filter(|_| action == Action::Failover) {
+            expected.note_cutovers(&description.memory_of(&change.mirror));
         }
         let notices = description.as_ref().map(|it| it.notices.as_slice());
         let fenced = topics_to_unfence(notices.unwrap_or_default()).map(String::from);

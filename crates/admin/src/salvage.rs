@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde::{Serialize, Serializer};
-use tarn_metadata::failback::FailbackPhase;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::failback::FailbackAction;
 pub use tarn_mirror_model::salvage::ProblemKind;
 use tarn_types::NodeId;
@@ -240,8 +240,12 @@ impl Salvage<'_> {
             ));
         }
         let mut phases = BTreeMap::new();
+        let mut reverted = BTreeSet::new();
         for topic in failbacks.topics {
             if topic.is_member && mirrored.remove(topic.name.as_str()) {
+                if topic.cutover == Cutover::Reverted as i8 {
+                    reverted.insert(topic.name.clone());
+                }
                 if topic.phase >= FailbackPhase::Copying as i8 {
                     phases.insert(topic.name.clone(), topic.phase);
                 }
@@ -259,11 +263,16 @@ impl Salvage<'_> {
                 "{subject} failed over. A topic that is mirrored gets all of the source's records"
             )));
         }
-        self.add_checkpoints(&phases).await
+        self.add_checkpoints(&phases, &reverted).await
     }
 
-    /// `phases` has the topics whose failback has begun to copy.
-    async fn add_checkpoints(&mut self, phases: &BTreeMap<Str, i8>) -> Result<()> {
+    /// `phases` has the topics whose failback has begun to copy. The records that Kafka has
+    /// accepted after a cutover are lost too if that cutover was `reverted`.
+    async fn add_checkpoints(
+        &mut self,
+        phases: &BTreeMap<Str, i8>,
+        reverted: &BTreeSet<Str>,
+    ) -> Result<()> {
         let mut returned = BTreeSet::new();
         for (key, (_, checkpoint)) in self.checkpoints(!phases.is_empty()).await? {
             let start = CopyStart::of(&checkpoint);
@@ -271,7 +280,8 @@ impl Salvage<'_> {
                 continue;
             };
             // A broker of an earlier release would also apply the end of an earlier failback.
-            let end_offset = returned_offset(&checkpoint).filter(|_| phases.contains_key(&key.0));
+            let has_end = phases.contains_key(&key.0) && !reverted.contains(&key.0);
+            let end_offset = returned_offset(&checkpoint).filter(|_| has_end);
             if end_offset.is_some() {
                 returned.insert(key.clone());
             }

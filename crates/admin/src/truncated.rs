@@ -9,10 +9,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use tarn_types::NodeId;
 use tarn_wire::messages::list_mirror_cuts_response::ListedCut;
-use tarn_wire::{Str, Uuid, messages as m};
+use tarn_wire::{Str, Uuid, decode_exact, messages as m};
 
 pub use self::preview::{PlannedTruncation, TruncationPreview};
 use crate::client::Admin;
+use crate::describe::PartitionRow;
 use crate::error::AdminError;
 use crate::format::as_text;
 use crate::topics::Topics;
@@ -90,6 +91,23 @@ impl From<ListedCut> for Truncation {
     }
 }
 
+impl Truncation {
+    /// The metadata offset of the failover that has lost these records, if they are salvaged.
+    fn failover(&self) -> Option<i64> {
+        let details: m::MirrorSalvageValue = decode_exact(self.salvage.clone(), 0).ok()?;
+        Some(details.change_offset)
+    }
+}
+
+/// What is known of the latest failover of a topic.
+#[derive(Default)]
+struct LatestFailover {
+    /// The highest among its salvaged files.
+    change_offset: Option<i64>,
+    /// Set while the topic is failed over.
+    time_ms: Option<i64>,
+}
+
 /// A list of truncations.
 #[derive(Debug, Serialize)]
 pub struct Truncations {
@@ -137,6 +155,46 @@ impl Admin {
             truncations,
             problems,
         })
+    }
+
+    /// Removes the salvaged files that precede the latest failover of their topic, and returns their
+    /// number. Their records were replayed or given up at that time.
+    pub async fn drop_earlier_failovers(
+        &self,
+        list: &mut Truncations,
+    ) -> Result<usize, AdminError> {
+        let mut latest = BTreeMap::<(String, String), LatestFailover>::new();
+        for file in &list.truncations {
+            let key = (file.mirror.clone(), file.topic.clone());
+            let of_topic = latest.entry(key).or_default();
+            of_topic.change_offset = of_topic.change_offset.max(file.failover());
+        }
+        for mirror in BTreeSet::from_iter(list.truncations.iter().map(|file| &file.mirror)) {
+            // Saved records outlive their mirror.
+            let mut rows = match self.describe(Some(mirror)).await {
+                Err(AdminError::UnknownMirror(_)) => continue,
+                described => described?.rows,
+            };
+            rows.retain(PartitionRow::is_removed);
+            let mut topics = Vec::from_iter(rows.into_iter().map(|row| row.topic));
+            topics.dedup();
+            if topics.is_empty() {
+                continue;
+            }
+            for row in self.current_loss(mirror, &topics).await.partitions() {
+                if let Some(of_topic) = latest.get_mut(&(mirror.clone(), row.topic.clone())) {
+                    let time_ms = row.failed_over_at_ms.into_iter().chain(of_topic.time_ms);
+                    of_topic.time_ms = time_ms.min();
+                }
+            }
+        }
+        let before = list.truncations.len();
+        list.truncations.retain(|file| {
+            let of_topic = &latest[&(file.mirror.clone(), file.topic.clone())];
+            let is_latest = file.failover() == of_topic.change_offset;
+            !file.salvaged || (is_latest && Some(file.time_ms) >= of_topic.time_ms)
+        });
+        Ok(before - list.truncations.len())
     }
 
     /// Ends the notice about the records in `exported`, which must have been exported completely. A

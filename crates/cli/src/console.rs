@@ -113,6 +113,15 @@ impl Console {
         (!self.arguments.is_empty()).then(|| line.join(" "))
     }
 
+    /// The command line with one more option, for a shell.
+    pub(crate) fn command_with(&self, option: &str) -> Option<String> {
+        let mut words = Vec::from_iter(self.arguments.iter().map(String::as_str));
+        let options_end = words.iter().position(|word| *word == "--");
+        words.insert(options_end.unwrap_or(words.len()), option);
+        let line = Vec::from_iter(words.into_iter().map(quoted)).join(" ");
+        (!self.arguments.is_empty()).then(|| format!("tarn {line}"))
+    }
+
     /// Adds the plan for another cluster to the JSON output, and returns its text. The caller shows
     /// it with its preview, or else on standard error before the change.
     pub(crate) fn record_plan(&self, plan: Option<ClusterPlan>) -> String {

@@ -35,7 +35,6 @@ pub(crate) enum Verb {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum FailbackOption {
-    ResumeMirroring,
     ReconcileTables,
     CopyNewTopics,
     CopyConfigs,

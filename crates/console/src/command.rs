@@ -3,7 +3,7 @@
 use tarn_mirror_model::remedy::{Command, Subcommand};
 
 use crate::action::FailbackOption::{
-    AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, ReconcileTables, ResumeMirroring,
+    AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, ReconcileTables,
 };
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
@@ -47,7 +47,6 @@ fn flags(it: &ActionRequest) -> impl Iterator<Item = &'static str> + use<> {
         ("--no-fence", is_promote && it.fence == Some(false)),
         ("--abort-transactions", it.abort_transactions),
         ("--force", it.force),
-        ("--resume-mirroring", it.has(ResumeMirroring)),
         ("--reconcile-tables", it.has(ReconcileTables)),
         ("--keep-offsets", it.keep_offsets == Some(true)),
         ("--keep-offsets=false", it.keep_offsets == Some(false)),

@@ -77,9 +77,7 @@ impl Failbacks {
             let survey = async {
                 let admin = own.client.connect(events).await?;
                 let failback = failback::plan(&admin, &own.mirror, &own.topics, own.options);
-                let failback = failback.await?;
-                failback.check_rights_on_tarn().await?;
-                let report = failback.report().await;
+                let report = failback.await?.report().await;
                 Ok((report, admin.verdict(&own.mirror).await.ok()))
             };
             let late = "The preview takes too long for the console. Use tarn mirror failback";
@@ -115,12 +113,11 @@ impl Failbacks {
         Ok(FailbackOptions {
             security,
             allowed_addresses: self.source_addresses.clone(),
-            resume_mirroring: request.has(FailbackOption::ResumeMirroring),
-            reconcile_tables: request.has(FailbackOption::ReconcileTables),
+            reconcile_tables: request.has(FailbackOption::ReconcileTables).then_some(true),
             keep_offsets: request.keep_offsets,
-            copy_new_topics: request.has(FailbackOption::CopyNewTopics),
-            copy_configs: request.has(FailbackOption::CopyConfigs),
-            copy_acls: request.has(FailbackOption::CopyAcls),
+            copy_new_topics: request.has(FailbackOption::CopyNewTopics).then_some(true),
+            copy_configs: request.has(FailbackOption::CopyConfigs).then_some(true),
+            copy_acls: request.has(FailbackOption::CopyAcls).then_some(true),
             accept_removal: request.has(FailbackOption::AcceptRemoval),
             ..FailbackOptions::default()
         })
@@ -157,21 +154,21 @@ impl FailbackPlan {
             let admin = own.client.connect(events).await?;
             let plan = failback::plan_run(&admin, &own.mirror, &own.topics, own.options);
             let mut failback = cancellation.unless_aborted(plan).await?;
-            let outcome = failback.run(&cancellation).await;
+            let parts = async {
+                failback.catch_up(&cancellation).await?;
+                failback.cut_over(&cancellation).await?;
+                failback.mirror_again(&cancellation).await
+            };
+            let outcome = parts.await;
             Ok::<_, AdminError>((failback.report().await, outcome))
         });
         let (mut result, outcome) = run.await??;
         result.left_behind.extend_from_slice(&self.unselected);
         let mut steps = Vec::new();
         if outcome.is_ok() && result.verified {
-            steps.extend(result.table_choice());
-            steps.extend(result.steps_before_start());
-            steps.extend(result.skip_remedy());
-            steps.push(match result.resumed {
-                true => "Start the applications on Kafka.".to_owned(),
-                false => result.next_steps(&self.mirror),
-            });
+            steps.extend(result.start_steps());
             steps.extend(result.standby_notes());
+            steps.extend(result.standby_steps());
         }
         *report = json!({
             "topics": first(&result.topics),

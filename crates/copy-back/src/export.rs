@@ -2,6 +2,7 @@
 
 mod loads;
 mod produce;
+mod replayed;
 mod room;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
@@ -24,7 +25,7 @@ use tarn_types::NodeId;
 use tarn_wire::messages as m;
 
 use self::loads::{Measured, Sizes};
-use self::produce::Producer;
+use self::produce::{Pass, Producer};
 
 /// The total size of the truncations whose first pages are requested together.
 const READ_AHEAD_BYTES: i64 = 8 << 20;
@@ -56,7 +57,7 @@ impl Status {
 pub enum ExportTarget<'a> {
     /// One JSON object for each record, including aborted ones and markers.
     JsonLines(&'a mut (dyn Write + Send)),
-    /// The plain and committed records are produced, at least once.
+    /// The plain and committed records are produced, unless the topic has them already.
     Topic {
         /// An existing topic.
         topic: &'a str,
@@ -75,11 +76,13 @@ pub struct ExportReport {
     pub left_out: usize,
     /// Salvaged records that were not produced, because their producers have sent them again.
     pub resent: usize,
+    /// Records that were not produced, because an earlier export has produced them.
+    pub already_produced: usize,
 }
 
 enum Sink<'a> {
     Lines(&'a mut (dyn Write + Send)),
-    Producer(Box<Producer>),
+    Producer(&'a mut Producer),
 }
 
 /// The exported batches of a partition that a later truncation may have too. Two successive leaders
@@ -206,12 +209,40 @@ pub async fn export_plan(
     }
     let unchecked = [
         "the limits of the topic",
-        "whether the topic has these records or the same work already. Every group receives them",
+        "whether the topic has the same work in other records. Every group receives the export",
     ];
     plan.unchecked.extend(unchecked.map(String::from));
-    let give_up = "press Ctrl-C. The produced records stay, and a new export produces them again";
+    let give_up = "press Ctrl-C. The produced records stay, and a new export produces the others";
     plan.give_up = Some(give_up.to_owned());
     Ok(Some(plan))
+}
+
+/// Reads the `files` once, and returns the producer that knows which of their records the topic
+/// lacks. What cannot be read is added to `problems`.
+async fn survey(
+    admin: &Admin,
+    files: &[Truncation],
+    (topic, cluster): (&str, Cluster),
+    next: Pass,
+    problems: &mut Vec<String>,
+) -> Result<Producer, AdminError> {
+    let mut producer = Producer::open(cluster, topic.into()).await?;
+    let sink = Sink::Producer(&mut producer);
+    Export::new(sink, problems).run(admin, files).await?;
+    producer.end_survey(next).await?;
+    Ok(producer)
+}
+
+/// The number of records in `files` that a replay to this `topic` on Tarn would still produce.
+pub(crate) async fn count_unreplayed(
+    admin: &Admin,
+    files: &[Truncation],
+    topic: &str,
+) -> Result<usize, AdminError> {
+    let mut problems = Vec::new();
+    let target = (topic, admin.cluster().clone());
+    let producer = survey(admin, files, target, Pass::Send, &mut problems).await?;
+    Ok(producer.unreplayed.count() + problems.len())
 }
 
 /// Builds the batches of an export, and sends none.
@@ -221,23 +252,17 @@ async fn measure(
     topic: &str,
     cluster: Cluster,
 ) -> Result<Measured, AdminError> {
-    let mut producer = Producer::open(cluster, topic.into()).await?;
-    producer.measured = Some(BTreeMap::new());
-    let mut problems = Vec::new();
-    let mut export = Export {
-        sink: Sink::Producer(Box::new(producer)),
-        problems: &mut problems,
-        seen: Seen::default(),
-        report: ExportReport::default(),
-    };
-    export.run(admin, &list.truncations).await?;
-    let additions = match &mut export.sink {
-        Sink::Producer(producer) => producer.measured.take(),
-        Sink::Lines(_) => None,
-    };
+    let (files, mut problems) = (&list.truncations, Vec::new());
+    let pass = Pass::Measure(BTreeMap::new());
+    let mut producer = survey(admin, files, (topic, cluster), pass, &mut problems).await?;
+    let sink = Sink::Producer(&mut producer);
+    Export::new(sink, &mut problems).run(admin, files).await?;
     Ok(Measured {
-        additions: additions.unwrap_or_default(),
-        is_complete: export.problems.is_empty(),
+        additions: match producer.pass {
+            Pass::Measure(additions) => additions,
+            Pass::Survey | Pass::Send => BTreeMap::new(),
+        },
+        is_complete: problems.is_empty(),
     })
 }
 
@@ -248,27 +273,31 @@ pub async fn export_truncated(
     list: &mut Truncations,
     target: ExportTarget<'_>,
 ) -> Result<ExportReport, AdminError> {
-    let sink = match target {
-        ExportTarget::JsonLines(out) => Sink::Lines(out),
+    let (files, problems) = (&list.truncations, &mut list.problems);
+    let report = match target {
+        ExportTarget::JsonLines(out) => {
+            let export = Export::new(Sink::Lines(out), problems);
+            export.run(admin, files).await?
+        }
         ExportTarget::Topic { topic, cluster } => {
-            let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
-            Sink::Producer(Producer::open(cluster, topic.into()).await?.into())
+            let target = (topic, cluster.unwrap_or_else(|| admin.cluster().clone()));
+            let mut producer = survey(admin, files, target, Pass::Send, problems).await?;
+            let export = Export::new(Sink::Producer(&mut producer), problems);
+            let report = export.run(admin, files).await?;
+            ExportReport {
+                exported: producer.produced,
+                already_produced: producer.present,
+                ..report
+            }
         }
     };
-    let mut export = Export {
-        sink,
-        problems: &mut list.problems,
-        seen: Seen::default(),
-        report: ExportReport::default(),
-    };
-    export.run(admin, &list.truncations).await?;
-    if let Sink::Producer(producer) = &export.sink {
-        export.report.exported = producer.produced;
+    // A file that is unreadable in both passes has the same problem twice.
+    let mut seen = BTreeSet::new();
+    problems.retain(|problem| seen.insert(problem.clone()));
+    if problems.is_empty() {
+        admin.record_export(files).await;
     }
-    if export.problems.is_empty() {
-        admin.record_export(&list.truncations).await;
-    }
-    Ok(export.report)
+    Ok(report)
 }
 
 async fn read_page(admin: &Admin, broker: i32, saved: &Truncation, position: i64) -> Page {
@@ -297,8 +326,21 @@ async fn first_pages(admin: &Admin, next: &[Truncation]) -> Result<Vec<Option<Pa
     pages.await
 }
 
-impl Export<'_, '_> {
-    async fn run(&mut self, admin: &Admin, truncations: &[Truncation]) -> Result<(), AdminError> {
+impl<'a, 'b> Export<'a, 'b> {
+    fn new(sink: Sink<'a>, problems: &'b mut Vec<String>) -> Self {
+        Export {
+            sink,
+            problems,
+            seen: Seen::default(),
+            report: ExportReport::default(),
+        }
+    }
+
+    async fn run(
+        mut self,
+        admin: &Admin,
+        truncations: &[Truncation],
+    ) -> Result<ExportReport, AdminError> {
         let progress = admin.events().progress("bytes");
         let total: i64 = truncations.iter().map(|it| it.bytes).sum();
         let mut done = 0;
@@ -320,7 +362,7 @@ impl Export<'_, '_> {
                 done += saved.bytes;
             }
         }
-        Ok(())
+        Ok(self.report)
     }
 
     /// A read error is recorded as a problem and the export continues. A write error ends it.

@@ -3,10 +3,10 @@
 //! The tool keeps no state. The mirror's metadata has the stored phase and the ID of the only run
 //! that may write. The checkpoints are committed offsets on Tarn. A missing checkpoint is rebuilt
 //! from the two logs. After a kill, the same command plans again and repeats every step, and a step
-//! does only what is left. Applications must not start on Kafka before step 6 is complete.
+//! does only what is left.
 //!
 //! The plan changes nothing. If it rejects a run, Tarn records only that (`rejection.rs`). A run
-//! has these steps, of which 2 to 6 are the phases in `phase.rs`:
+//! has these steps, of which 2 to 7 are the phases in `phase.rs`:
 //!
 //! 1. Register the run on Tarn, which stops any earlier run (`fence.rs`). A kill leaves Kafka
 //!    unchanged, and Tarn reports an unfinished failback.
@@ -15,24 +15,22 @@
 //! 3. Copy the records until the applications on Tarn have stopped (`follow.rs`, `copier.rs`). A
 //!    kill leaves the first records of each partition on Kafka, which can be part of a transaction.
 //!    One more batch for each partition may still arrive.
-//! 4. Store the end of the copy, and compare the compacted topics. With `--reconcile-tables`,
+//! 4. Check the choices again (`choices.rs`), and make the cutover. From here on, a kill leaves
+//!    Tarn rejecting writes, until a failover reverts that. Then copy the last records.
+//! 5. Store the end of the copy, and compare the compacted topics. With `--reconcile-tables`,
 //!    append Tarn's values (`tables.rs`). A kill leaves some keys with Tarn's value and the others
 //!    with Kafka's. No later run replaces a value that is written to Kafka after the stored end.
-//! 5. Commit the translated group offsets on Kafka (`groups.rs`). If Tarn has new records by then,
-//!    return to step 3. A kill leaves some groups at their old offsets, from which they would
-//!    process the copied records again.
-//! 6. With `--copy-acls`, change Kafka's ACLs (`acls.rs`). Then record on Tarn that the failback
-//!    has finished. A kill leaves some of the ACL changes, and an unfinished failback.
-//! 7. With `--resume-mirroring`, verify on Kafka again what Tarn will not save (`recheck.rs`). Then
-//!    add the topics to the mirror, which truncates them on Tarn (`resume.rs`). A kill can leave
-//!    the consent to truncate these topics. The next run completes this step, or removes the
-//!    consent.
+//! 6. Commit the translated group offsets on Kafka (`groups.rs`). A kill leaves some groups at
+//!    their old offsets, from which they would process the copied records again.
+//! 7. With `--copy-acls`, change Kafka's ACLs (`acls.rs`). Then record on Tarn that the
+//!    applications may start on Kafka. A kill leaves some of the ACL changes.
+//! 8. Verify on Kafka again what Tarn will not save (`recheck.rs`). Then add the topics to the
+//!    mirror, which truncates them on Tarn (`resume.rs`). A kill can leave the consent to truncate
+//!    these topics. The next run completes this step, or removes the consent.
 //!
-//! The applications are stopped from the end of step 3 on. In a default failback, no later read may
-//! grow with a log, so step 3 makes those reads before it advises the stop.
-//!
-//! With `--resume-mirroring`, step 3 leaves out the topics whose applications have returned to
-//! Kafka (`returned.rs`).
+//! The applications are stopped from the end of step 3 to the end of step 7. Only a reconciliation
+//! may read a whole log in that time, so step 3 makes the other such reads before it advises the
+//! stop.
 
 mod bounds;
 mod checkpoint;
@@ -51,7 +49,6 @@ mod spanning;
 mod survey;
 mod uncounted;
 
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use tarn_admin::brokers::Result;
@@ -61,26 +58,25 @@ use self::checks::recheck;
 pub use self::context::Failback;
 use self::context::{Context, Leftover, Transfer};
 pub use self::options::FailbackOptions;
-use self::phase::Activity;
 pub use self::plan::plan;
 pub use self::report::resumption::Resumption;
 pub use self::report::rows::{
     FailbackReport, GroupOutcome, GroupTranslation, LimitsPlan, PaddingPlan, PartitionFailback,
-    PartitionOffsets, Removal, Removed, StateItem, StateKind, TopicAddition,
+    PartitionOffsets, Removal, StateItem, StateKind, TopicAddition,
 };
 use self::run::driver::Run;
 pub use self::run::fence::check_release;
 pub use self::run::members::MemberOnKafka;
 pub use self::run::rejection::plan_run;
-use self::run::resume::{Resume, Resumed, late_outcome};
+use self::run::resume::{Resume, Resumed};
 pub use self::spanning::{SpanningTransaction, TransactionOutcome};
 use self::survey::standby;
 pub use self::survey::unmirrored::UnmirroredPartition;
 pub use crate::copy::batch_limit::{BatchLimit, BatchLimitReason, ConsumerQuota};
 pub use crate::copy::disks::DiskUse;
 
-impl Failback<'_> {
-    /// What is known so far. Before [`Failback::run`], it is the plan.
+impl<'a> Failback<'a> {
+    /// What is known so far. Before [`Failback::catch_up`], it is the plan.
     pub async fn report(&self) -> FailbackReport {
         match &self.copy {
             Some(copy) => self.context.report_with(copy).await,
@@ -88,28 +84,62 @@ impl Failback<'_> {
         }
     }
 
-    /// For a dry run: fails if Tarn would deny a request that only the run sends.
-    pub async fn check_rights_on_tarn(&self) -> Result<()> {
-        if self.copy.is_none() {
-            return Ok(());
-        }
-        self.context.fence.check_rights().await
-    }
-
-    /// Runs the failback. After any error it can be planned and run again.
-    pub async fn run(&mut self, cancellation: &Cancellation) -> Result<()> {
-        match self.run_steps(cancellation).await {
-            Err(AdminError::Interrupted) => Err(AdminError::NotReached(
-                "The failback was interrupted. Run the command again to continue".into(),
-            )),
-            outcome => outcome,
-        }
-    }
-
-    async fn run_steps(&mut self, cancellation: &Cancellation) -> Result<()> {
-        let began = Instant::now();
-        let context = &mut self.context;
+    /// The first part of a run. It copies until the applications on Tarn seem to have stopped, and
+    /// leaves Tarn writable. After an error in any part, the failback can be planned and run again.
+    pub async fn catch_up(&mut self, cancellation: &Cancellation) -> Result<()> {
+        self.began = Instant::now();
         // This comes first, because the run overwrites the checkpoints that show the leftover.
+        explained(self.remove_leftover(cancellation).await)?;
+        match self.run() {
+            Some(run) => explained(run.catch_up(cancellation).await),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the next part ends the writes to a topic.
+    pub fn ends_writes(&self) -> bool {
+        let mut topics = self.context.report.topics.iter();
+        topics.any(|topic| !self.context.fence.is_cut_over(topic))
+    }
+
+    /// The second part. It ends the writes to Tarn, and returns when the applications may start on
+    /// Kafka.
+    pub async fn cut_over(&mut self, cancellation: &Cancellation) -> Result<()> {
+        match self.run() {
+            Some(run) => explained(run.cut_over(cancellation).await),
+            None => Ok(()),
+        }
+    }
+
+    /// The last part. It makes Tarn the standby again.
+    pub async fn mirror_again(&mut self, cancellation: &Cancellation) -> Result<()> {
+        let Some(copy) = &self.copy else {
+            return Ok(());
+        };
+        let context = &mut self.context;
+        let prepared = cancellation.unless_aborted(context.prepare_resumption(copy));
+        let resumed = explained(prepared.await)?;
+        if !resumed.checkpoints.is_empty() {
+            explained(context.resume(&resumed, self.began, cancellation).await)?;
+            context.report.resumed = true;
+        }
+        let mirror = &context.mirror.mirror;
+        // No later step returns these topics, so the status must not wait for one.
+        let released = [context.left_topics.as_slice(), &context.report.excluded].concat();
+        if !released.is_empty() {
+            let release = || context.admin.release_failback(mirror, &released);
+            context.tarn.retrying(release).await?;
+        }
+        context.admin.warn_of_open_listeners(mirror).await;
+        Ok(())
+    }
+
+    fn run(&mut self) -> Option<Run<'_, 'a>> {
+        Some(Run::new(&mut self.context, self.copy.as_mut()?, self.began))
+    }
+
+    async fn remove_leftover(&mut self, cancellation: &Cancellation) -> Result<()> {
+        let context = &mut self.context;
         match &self.leftover {
             Some(Leftover::Added(checkpoints)) => {
                 let resumed = Resumed {
@@ -117,43 +147,26 @@ impl Failback<'_> {
                     is_leftover: true,
                     ..Resumed::default()
                 };
-                let late = context.resume(&resumed, began, cancellation).await?;
+                context.resume(&resumed, self.began, cancellation).await?;
                 context.report.resumed = self.copy.is_none();
-                late_outcome(late, &context.mirror.mirror)?;
+                Ok(())
             }
             // The brokers remove a consent for single topics when the run registers.
             Some(Leftover::Consent) => {
                 let resume = context.resumer();
-                let withdrawal = resume.unset_config();
-                cancellation.unless_aborted(withdrawal).await?;
+                cancellation.unless_aborted(resume.unset_config()).await
             }
-            None => {}
+            None => Ok(()),
         }
-        let Some(copy) = &mut self.copy else {
-            return Ok(());
-        };
-        let activity = Activity::default();
-        let run = Run {
-            context: &mut *context,
-            copy: &mut *copy,
-            activity: &activity,
-            began,
-        };
-        run.complete(cancellation).await?;
-        let mut late = 0;
-        if context.options.resume_mirroring {
-            let prepared = context.prepare_resumption(copy);
-            let resumed = cancellation.unless_aborted(prepared).await?;
-            let outcome = context.resume(&resumed, began, cancellation).await;
-            context.report.has_failed_to_resume = resumed.has_failed_to_add.load(Ordering::Relaxed);
-            late = outcome?;
-            context.report.resumed = true;
-        } else {
-            context.forecast_resumption(copy).await;
-        }
-        let mirror = &context.mirror.mirror;
-        context.admin.warn_of_open_listeners(mirror).await;
-        late_outcome(late, mirror)
+    }
+}
+
+fn explained<T>(outcome: Result<T>) -> Result<T> {
+    match outcome {
+        Err(AdminError::Interrupted) => Err(AdminError::NotReached(
+            "The failback was interrupted. Run the command again to continue".into(),
+        )),
+        outcome => outcome,
     }
 }
 
@@ -167,9 +180,11 @@ impl Context<'_> {
         report.partitions = rows.into_values().collect();
         let keys = copy
             .lanes
-            .filter_map(|it| it.rules.is_table.then_some(it.state.differing_keys));
+            .filter_map(|it| it.state.differing_keys.filter(|keys| *keys > 0));
         let tables = Vec::from_iter(keys.await.into_iter().map(|(key, keys)| (key.0, keys)));
-        report.add_tables(&tables, self.options.reconcile_tables);
+        if self.options.reconciles() {
+            report.add_tables(&tables);
+        }
         report
     }
 
@@ -185,15 +200,24 @@ impl Context<'_> {
 
     /// Decides which records the leaders save, and verifies the others on Kafka again.
     async fn prepare_resumption(&mut self, copy: &Transfer) -> Result<Resumed> {
+        // The mark is stored before the consent to truncate is set, so that a later run knows to
+        // withdraw the consent.
+        let marked = copy
+            .lanes
+            .map(|it| it.state.is_resuming = self.can_mirror(&it.key.0));
+        marked.await;
+        copy.lanes.save().await?;
+        let checkpoints = copy
+            .lanes
+            .filter_map(|it| it.state.is_resuming.then(|| it.state.clone()));
         let mut resumed = Resumed {
-            checkpoints: copy.lanes.map(|partition| partition.state.clone()).await,
-            returned: copy.lanes.returned().await,
+            checkpoints: checkpoints.await,
+            left: copy.lanes.left().await,
             ..Resumed::default()
         };
         if let Some(found) = standby::measure(self, copy).await? {
             self.report.resumption = Some(found.resumption);
             resumed.unsaved = found.unsaved;
-            resumed.late = found.late;
         }
         recheck::verify(&copy.lanes, &resumed.unsaved).await?;
         Ok(resumed)
@@ -214,17 +238,15 @@ impl Context<'_> {
         self.admin.events().send(Event::Phase(report));
     }
 
-    /// Returns the number of partitions with saved records that Kafka does not have.
     async fn resume(
         &self,
         resumed: &Resumed,
         began: Instant,
         cancellation: &Cancellation,
-    ) -> Result<usize> {
-        let resume = self.resumer();
-        let late = resume.run(resumed, cancellation).await?;
+    ) -> Result<()> {
+        self.resumer().run(resumed, cancellation).await?;
         let topics = resumed.topics().into_iter().collect();
         self.completed(Phase::Resumed { topics }, began);
-        Ok(late)
+        Ok(())
     }
 }

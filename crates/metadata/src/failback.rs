@@ -3,10 +3,16 @@
 //! The value names the failover that it belongs to, so it has no effect on a later one. Releases
 //! that do not know the key ignore it.
 
-use tarn_wire::Uuid;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
 use tarn_wire::messages::ConfigRecord;
+use tarn_wire::{Str, Uuid};
 
 use crate::{Image, Record, ResourceType};
+
+/// The first format at which every broker enforces a cutover.
+pub const CUTOVER_FORMAT: i16 = 8;
 
 const KEY_PREFIX: &str = ".failback.";
 /// Stands for the failover of a topic that is in no mirror.
@@ -23,6 +29,30 @@ const SALVAGED_AT: &str = "salvaged=";
 const CAUGHT_UP: &str = "caught-up";
 const REJECTED_AT: &str = "rejected=";
 const REJECTED_OPTIONS: &str = "rejected-options=";
+// The same from format level 8.
+const CUTOVER: &str = "cutover=";
+
+/// Whether a failback has ended the writes to a topic on this cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(i8)]
+pub enum Cutover {
+    /// The topic accepts writes.
+    #[default]
+    NotDone = 0,
+    /// The topic rejects the writes of clients.
+    Done = 1,
+    /// A failover or a release has ended the cutover, so the topic accepts writes again. Kafka can
+    /// have records that applications have written in between.
+    Reverted = 2,
+}
+
+impl Cutover {
+    /// `None` for a value of a later release.
+    pub fn from_code(code: i8) -> Option<Cutover> {
+        let mut values = [Cutover::NotDone, Cutover::Done, Cutover::Reverted].into_iter();
+        values.find(|value| *value as i8 == code)
+    }
+}
 
 /// How far the failback of a topic has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,10 +81,13 @@ impl FailbackPhase {
 /// The failback of one topic since its latest failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailbackState {
-    /// How far it has got, according to callers with ALTER on the mirror.
+    /// How far it has got.
     pub phase: FailbackPhase,
-    /// How far a caller without that permission says it has got. Only its next run relies on this.
+    /// How far a run of 0.5.0 or earlier has got without ALTER on the mirror. Only the next run
+    /// relies on this.
     pub claimed_phase: Option<FailbackPhase>,
+    /// Whether the topic still accepts writes.
+    pub cutover: Cutover,
     /// When it entered the phase, in epoch milliseconds.
     pub since_ms: i64,
     /// The only run that may write to Kafka; zero if there is none.
@@ -83,10 +116,31 @@ impl FailbackState {
         self.claimed_phase.unwrap_or(self.phase)
     }
 
+    /// Whether the cutover was reverted, and no run has begun since.
+    pub fn is_reverted(&self) -> bool {
+        self.cutover == Cutover::Reverted && self.run.is_zero()
+    }
+
     /// Whether it has begun, is not given up, and has been in its phase for more than a day.
     pub fn is_overdue(&self, now_ms: i64) -> bool {
         let is_unfinished = matches!(self.phase, FailbackPhase::Begun | FailbackPhase::Copying);
-        is_unfinished && !self.is_released && now_ms.saturating_sub(self.since_ms) > PHASE_MS_MAX
+        let is_given_up = self.is_released || self.is_reverted();
+        is_unfinished && !is_given_up && now_ms.saturating_sub(self.since_ms) > PHASE_MS_MAX
+    }
+
+    /// The topics that reject writes because of a cutover, each with its mirror.
+    pub fn cut_over_topics(image: &Image) -> BTreeMap<Str, Str> {
+        let mut topics = BTreeMap::new();
+        for (mirror, keys) in image.mirrors() {
+            let from = (Bound::Included(KEY_PREFIX), Bound::Unbounded);
+            let keys = keys.range::<str, _>(from);
+            for topic in keys.map_while(|(key, _)| key.strip_prefix(KEY_PREFIX)) {
+                if FailbackState::of(image, mirror, topic).cutover == Cutover::Done {
+                    topics.insert(topic.into(), mirror.clone());
+                }
+            }
+        }
+        topics
     }
 
     /// The stored state, or the default if nothing is stored for the topic's latest failover.
@@ -116,6 +170,7 @@ impl FailbackState {
             value = format!("{value};{CLAIMED_PHASE}{}", phase as i8);
         }
         for (name, number) in [
+            (CUTOVER, self.cutover as i64),
             (OPTIONS, self.options.into()),
             (DIFFERENCES, self.differences.into()),
             (SALVAGED_AT, self.salvaged_at_ms),
@@ -165,6 +220,8 @@ fn parse(value: &str, failover_id: &str) -> Option<FailbackState> {
             state.keeps_offsets = true;
         } else if field == CAUGHT_UP {
             state.is_caught_up = true;
+        } else if let Some(code) = field.strip_prefix(CUTOVER) {
+            state.cutover = Cutover::from_code(code.parse().ok()?)?;
         } else if let Some(time_ms) = field.strip_prefix(REJECTED_AT) {
             state.rejected_at_ms = time_ms.parse().ok()?;
         } else if let Some(bits) = field.strip_prefix(REJECTED_OPTIONS) {

@@ -11,7 +11,7 @@ pub const FORMAT_VERSION: &str = "tarn.format.version";
 /// The oldest format at which a broker runs. A broker raises a lower level to it when it starts.
 pub const FORMAT_OLDEST: i16 = 7;
 /// The newest format that this release supports. New clusters start with it.
-pub const FORMAT_LATEST: i16 = 7;
+pub const FORMAT_LATEST: i16 = 8;
 const _: () = assert!(
     FORMAT_LATEST <= FORMAT_OLDEST + 1,
     "a release rolls only from the previous one"

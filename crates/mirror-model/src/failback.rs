@@ -65,6 +65,8 @@ pub enum FailbackAction {
     Consent = 9,
     /// Record a change of the source in the history.
     Record = 10,
+    /// Stop accepting writes to the topics.
+    CutOver = 11,
 }
 
 impl FailbackAction {
@@ -82,6 +84,7 @@ impl FailbackAction {
             FailbackAction::Rejected,
             FailbackAction::Consent,
             FailbackAction::Record,
+            FailbackAction::CutOver,
         ];
         actions.into_iter().find(|action| *action as i8 == number)
     }

@@ -7,14 +7,14 @@ mod record;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tarn_metadata::failback::{FailbackPhase, FailbackState};
+use tarn_metadata::failback::{Cutover, FailbackPhase, FailbackState};
 use tarn_metadata::{DesiredState, Image};
 use tarn_mirror_control::access::{need, need_topic};
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::failback::FailbackStep;
 use tarn_mirror_control::commands::{drill, new_topics};
 use tarn_mirror_control::durable::STORE_FAILBACK;
-use tarn_mirror_control::error::{MirrorError, unknown_action};
+use tarn_mirror_control::error::{MirrorError, unavailable, unknown_action};
 use tarn_mirror_control::history::{Event, EventKind, History};
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_control::revision::Caller;
@@ -68,7 +68,6 @@ impl Failbacks {
             return Ok(FailbackMirrorTopicsResponse::default());
         }
         let step = FailbackStep {
-            may_alter: may_alter(&caller.rights, &request.mirror_name),
             mirror: request.mirror_name,
             action,
             run: request.run_id,
@@ -123,7 +122,12 @@ impl Failbacks {
             };
             if is_listed {
                 let state = FailbackState::of(image, mirror, name);
+                // A run lists the last offsets once each leader has reported the cutover.
+                if state.cutover == Cutover::Done && !self.broker.replicas.is_cut_over(name) {
+                    return Err(unavailable("this broker has not applied the cutover yet"));
+                }
                 topics.push(FailbackTopic {
+                    cutover: state.cutover as i8,
                     name: name.clone(),
                     is_member: member.is_some(),
                     phase: state.run_phase() as i8,
@@ -135,26 +139,23 @@ impl Failbacks {
         }
         Ok(FailbackMirrorTopicsResponse {
             metadata_offset: image.offset(),
-            lacks_alter: !may_alter(rights, mirror),
+            lacks_alter: !rights.may(Alter, Resource::mirror(mirror)),
             topics,
             ..Default::default()
         })
     }
 }
 
-fn may_alter(rights: &Rights, mirror: &str) -> bool {
-    rights.may(Alter, Resource::mirror(mirror))
-}
-
-/// A run needs only what its copy needs anyway.
 fn check_rights(rights: &Rights, step: &FailbackStep) -> Result<(), MirrorError> {
+    need(rights, Alter, Resource::mirror(&step.mirror))?;
     let mut topics = step.topics.iter();
-    if step.action == FailbackAction::Release {
-        need(rights, Alter, Resource::mirror(&step.mirror))?;
+    if matches!(
+        step.action,
+        FailbackAction::Release | FailbackAction::CutOver
+    ) {
         return topics.try_for_each(|topic| need_topic(rights, topic));
     }
     if step.action == FailbackAction::Salvaged {
-        need(rights, Alter, Resource::mirror(&step.mirror))?;
         return topics.try_for_each(|topic| need(rights, Read, Resource::topic(topic)));
     }
     let checkpoints = format!("{CHECKPOINT_GROUP_PREFIX}{}", step.mirror);
@@ -174,11 +175,8 @@ fn event_of(caller: &Caller, step: &FailbackStep) -> Option<Event> {
         _ if step.topics.is_empty() => return None,
         FailbackAction::Begin => ("begun", Some(Act::BeginFailback)),
         FailbackAction::Copy => ("copy started", Some(Act::CopyBack)),
-        FailbackAction::Finish if step.may_alter => ("copy verified", Some(Act::FinishFailback)),
-        FailbackAction::Finish => (
-            "copy reported as complete, without ALTER on the mirror,",
-            None,
-        ),
+        FailbackAction::CutOver => ("cutover", None),
+        FailbackAction::Finish => ("copy verified", Some(Act::FinishFailback)),
         FailbackAction::Release => ("released", Some(Act::Release)),
     };
     let names = step.topics.iter().take(NAMED_TOPICS_MAX).map(Str::as_str);
@@ -221,6 +219,7 @@ pub(crate) fn notices(broker: &Broker, mirror: &Str) -> Vec<Notice> {
         }
         let progress = match state.phase {
             FailbackPhase::NotBegun => None,
+            _ if state.is_reverted() => None,
             FailbackPhase::Begun | FailbackPhase::Copying => Some((
                 Cause::FailbackUnfinished,
                 "the failback to Kafka has not finished; the verdict of tarn mirror status says \
@@ -229,7 +228,7 @@ pub(crate) fn notices(broker: &Broker, mirror: &Str) -> Vec<Notice> {
             FailbackPhase::Finished => Some((
                 Cause::FailbackVerified,
                 "the copy on Kafka is verified, and Kafka's new records are not mirrored yet; the \
-                 failback command prints how to resume",
+                 verdict of tarn mirror status has the next step",
             )),
         };
         if let Some((cause, text)) = progress {

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tarn_log::{LogDir, OFFLINE_AFTER, PartitionLog, SyncPolicy, Syncer};
+use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{Change, Delta, Image, Membership, PartitionImage, ResourceType, TopicImage};
 use tarn_types::{NodeId, defaults, pace};
 use tarn_wire::{Str, Uuid};
@@ -345,6 +346,11 @@ impl ReplicaManager {
         self.halted.clone()
     }
 
+    /// Whether this broker rejects writes to the topic because of the cutover of a failback.
+    pub fn is_cut_over(&self, topic: &str) -> bool {
+        self.shared.cut_over.load().contains_key(topic)
+    }
+
     /// [`Self::enforce`] followed by [`Self::update_logs`].
     pub async fn apply(&self, image: Arc<Image>, delta: &Delta) {
         self.enforce(image, delta).await;
@@ -356,6 +362,11 @@ impl ReplicaManager {
     pub async fn enforce(&self, image: Arc<Image>, delta: &Delta) {
         let mut backlog = self.applying.lock().await;
         let before = self.shared.image.swap(image.clone());
+        // This precedes the changes of leaders, so that a new leader rejects the writes too.
+        if !(delta.configs.is_empty() && delta.memberships.is_empty() && delta.topics.is_empty()) {
+            let topics = FailbackState::cut_over_topics(&image);
+            self.shared.cut_over.store(Arc::new(topics));
+        }
         self.dirs.iter().for_each(|dir| dir.enable_journal());
         health::log_elections(&before, delta, &image, self.config.node_id);
         // The first delta of a subscription names what exists, not what was deleted while the logs

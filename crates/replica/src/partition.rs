@@ -435,9 +435,20 @@ impl Partition {
     /// Error when local appends of clients are refused because the topic is a mirror (Produce,
     /// AddPartitionsToTxn, DeleteRecords).
     pub fn check_writable(&self) -> Result<(), ReplicaError> {
-        let state = self.state.lock();
-        guard::admits(&state.guard, AppendOrigin::Client)
-            .map_err(|refusal| self.read_only(&state, refusal))
+        self.check_origin(&self.state.lock(), AppendOrigin::Client)
+    }
+
+    /// After the cutover of a failback, open transactions can still end.
+    fn check_origin(&self, state: &State, origin: AppendOrigin) -> Result<(), ReplicaError> {
+        guard::admits(&state.guard, origin).map_err(|refusal| self.read_only(state, refusal))?;
+        match self.shared.cut_over.load().get(&self.topic) {
+            Some(mirror) if origin == AppendOrigin::Client => Err(ReplicaError::ReadOnly {
+                topic: self.topic.clone(),
+                mirror: mirror.clone(),
+                state: Str::from_static("failed back to Kafka"),
+            }),
+            _ => Ok(()),
+        }
     }
 
     /// Tells what the mirror crate knows of the partition. `change_offset` is that of the
@@ -676,7 +687,7 @@ impl Partition {
         if state.removed || state.assignment.leader != self.shared.node_id {
             return Err(self.not_leader(&state));
         }
-        guard::admits(&state.guard, origin).map_err(|refusal| self.read_only(&state, refusal))?;
+        self.check_origin(&state, origin)?;
         let current = state.assignment.leader_epoch;
         match self.log.latest_epoch().filter(|&latest| latest > current) {
             Some(latest) => Err(ReplicaError::EpochBehindLog {

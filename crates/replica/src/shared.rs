@@ -1,7 +1,7 @@
 //! What all partitions of this broker have in common: identity, durability, and the news about
 //! broken directories.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tarn_log::{LogError, PartitionLog, Syncer};
 use tarn_metadata::Image;
 use tarn_types::NodeId;
+use tarn_wire::Str;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot, watch};
 use tokio::time::Instant;
 
@@ -44,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) raised_start: watch::Sender<()>,
     /// The image last applied.
     pub(crate) image: ArcSwap<Image>,
+    /// The topics that a failback has cut over in that image, each with its mirror.
+    pub(crate) cut_over: ArcSwap<BTreeMap<Str, Str>>,
     /// `replica.lag.time.max.ms`.
     pub(crate) lag_max: Duration,
     /// Consumers are sent to replicas in their rack.
@@ -79,6 +82,7 @@ impl Shared {
             log_start: Notify::new(),
             raised_start: watch::Sender::new(()),
             image: ArcSwap::default(),
+            cut_over: ArcSwap::default(),
             lag_max: config.replica_lag_max,
             selects_by_rack: config.selects_by_rack,
             lost_leaders: LostLeaders::default(),

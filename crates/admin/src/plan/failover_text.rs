@@ -95,7 +95,9 @@ impl ChangePlan {
     pub fn result_lines(&self, report: &ChangeReport, layout: Layout) -> Vec<String> {
         let mut heading = self.topics_sentence("Failed over", report, layout);
         let mut cost = Vec::new();
-        if let Some(loss) = &report.loss {
+        // The recorded loss of a topic that was cut over is that of its first failover.
+        let is_outdated = report.topics.is_empty() && !report.cut_over.is_empty();
+        if let Some(loss) = report.loss.as_ref().filter(|_| !is_outdated) {
             let content = match loss.is_partial {
                 true => "The loss report is not final yet. For the final one",
                 false => "For the loss and the end of the copy (LOCAL-END)",
@@ -133,9 +135,16 @@ impl ChangePlan {
         if !report.topics.is_empty() {
             text += &format!(": {}", layout.names(&report.topics));
         }
-        if !report.unchanged.is_empty() {
-            let others = subject(report.unchanged.len(), "topic", ["has", "have"]);
+        if let others @ 1.. = report.unchanged.len() - report.cut_over.len() {
+            let others = subject(others, "topic", ["has", "have"]);
             text += &format!(" ({others} failed over already)");
+        }
+        if !report.cut_over.is_empty() {
+            text += &format!(
+                ". This ends the failback of {}, so Tarn accepts writes again and has every record \
+                 up to the cutover. It lacks what Kafka has accepted since",
+                layout.names(&report.cut_over)
+            );
         }
         text + "."
     }

@@ -45,12 +45,27 @@ pub struct BeforeChange {
 impl Admin {
     /// Changes the topics of the plan. See [`ChangeReport::outcome`] for further errors.
     pub async fn run(&self, plan: &ChangePlan, limits: Limits) -> Result<ChangeReport, AdminError> {
+        self.revert_cutovers(plan).await?;
         let mut report = match plan.change.consistent {
             true => self.apply_consistent(plan, limits).await?,
             false => self.apply(plan, limits.wait).await,
         };
+        report.cut_over.clone_from(&plan.expected.cut_over);
         report.error = report.error.or(plan.check_complete().err());
         Ok(report)
+    }
+
+    /// The logs of these topics are as their failover has left them, so they need no point.
+    async fn revert_cutovers(&self, plan: &ChangePlan) -> Result<(), AdminError> {
+        let plain = TopicChange {
+            consistent: false,
+            ..plan.change.clone()
+        };
+        let mut report = ChangeReport::default();
+        for names in plan.expected.cut_over.chunks(NAMES_PER_REQUEST) {
+            self.change_exactly(&plain, names, &mut report).await?;
+        }
+        report.outcome(plain.action)
     }
 
     /// Call it before a change, and [`Admin::settle`] after it.

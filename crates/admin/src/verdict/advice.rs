@@ -105,8 +105,7 @@ impl Text {
     }
 
     /// For a command in which neither `--all` nor a placeholder can stand for the topics.
-    pub(super) fn run_in_full(mut self, last: &str, command: Command) -> Advice {
-        self.add(last);
+    pub(super) fn finish_in_full(self, command: Command) -> Advice {
         self.finish(Some(AdvisedAction {
             command: command.full_line(),
             ..AdvisedAction::from(command)
@@ -180,23 +179,16 @@ impl Facts<'_> {
             Diagnosis::Unsalvaged => self.save_lost_records(),
             Diagnosis::Fenced => self.lift_fence(),
             Diagnosis::FailedOver => self.fail_back(),
-            Diagnosis::FailingBack if self.has_notice(Cause::FailbackUnfinished) => {
-                self.repeat_failback()
-            }
-            Diagnosis::FailingBack => self.copy_late_records(),
-            Diagnosis::TablesDiffer => self.offer_table_choice(),
+            Diagnosis::FailingBack => self.repeat_failback(),
             Diagnosis::Rebuilt => self.mirror_anew(),
-            Diagnosis::FailedBack => self.resume_mirroring(),
         }
     }
 
     /// Whether the usual advice is a failback that an unfinished replacement would reject.
     fn awaits_replacement(&self, diagnosis: Diagnosis) -> bool {
-        use Diagnosis::{FailedBack, FailedOver, FailingBack, Fenced, TablesDiffer};
-        matches!(
-            diagnosis,
-            Fenced | FailedOver | FailingBack | TablesDiffer | FailedBack
-        ) && !self.topics_with_replacement().is_empty()
+        use Diagnosis::{FailedOver, FailingBack, Fenced};
+        matches!(diagnosis, Fenced | FailedOver | FailingBack)
+            && !self.topics_with_replacement().is_empty()
     }
 
     /// A retry cannot help a topic whose records are in an old format.

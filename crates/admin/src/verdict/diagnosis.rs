@@ -4,7 +4,6 @@ use serde::Serialize;
 use tarn_mirror_model::notice::Cause;
 
 use super::facts::{Facts, SourceFault};
-use crate::failback_marks::Difference;
 use crate::health::Health;
 
 /// What decides the advice. Each has a simulation that follows that advice.
@@ -54,14 +53,11 @@ pub enum Diagnosis {
     ReverseMirror,
     /// The source has accepted writes since the failover, and is not fenced.
     SplitBrain,
-    /// A failback has begun and not finished, or Tarn has accepted records since its copy.
+    /// A failback has begun, and has not mirrored its topics again.
     FailingBack,
-    /// A failback has left compacted topics with other values on Kafka.
-    TablesDiffer,
     /// A failback has created the topics on Kafka, so they must be mirrored from the start.
     Rebuilt,
-    /// Topics are back on Kafka, and not mirrored yet.
-    FailedBack,
+
     /// The failover has left records at the source, and no salvage has saved them.
     Unsalvaged,
     /// The fence at the source prevents a failback.
@@ -123,25 +119,18 @@ impl Diagnosis {
 
     /// The next step of the topics that have failed over.
     pub(super) fn after_failover(facts: &Facts<'_>) -> Diagnosis {
-        let (verified, marks) = facts.failback(Cause::FailbackVerified);
-        let tables = facts.topics_awaiting_table_choice();
+        let rebuilt = facts.rebuilt_topics();
         let is_awaited = !facts.awaited_topics().is_empty();
-        let have_all_returned =
-            facts.topics_with_notice(Cause::FailbackVerified) == facts.failed_over_topics();
         if !facts.topics_to_mirror_again().is_empty() {
             Diagnosis::MirrorAgain
         } else if facts.has_open_split() && !is_awaited {
             Diagnosis::SplitBrain
-        } else if facts.has_notice(Cause::FailbackUnfinished) || facts.needs_another_copy() {
+        } else if !facts.returning_topics().0.is_empty() {
             Diagnosis::FailingBack
-        } else if have_all_returned && !facts.new_topics_to_copy().is_empty() {
+        } else if rebuilt == facts.failed_over_topics() && facts.has_notice(Cause::NewTopic) {
             Diagnosis::NewTopics
-        } else if !tables.is_empty() && !facts.has_written_on_kafka(&tables) {
-            Diagnosis::TablesDiffer
-        } else if marks.left(Difference::TopicIds) {
+        } else if !rebuilt.is_empty() {
             Diagnosis::Rebuilt
-        } else if !verified.is_empty() {
-            Diagnosis::FailedBack
         } else if is_awaited {
             Diagnosis::AwaitingSource
         } else if facts.needs_reverse_mirror() {

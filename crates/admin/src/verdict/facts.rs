@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::ConnectFault;
+use tarn_metadata::failback::Cutover;
 use tarn_mirror_model::check::Item;
 use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::{Cause, Notice};
@@ -13,7 +14,7 @@ use crate::brokers::{Key, Offsets};
 use crate::client_access::ClientAccess;
 use crate::consistent::Consistency;
 use crate::describe::{MirrorMemory, NoticeRow, PartitionRow, topics_to_unfence};
-use crate::failback_marks::{Difference, FailbackMarks, FailbackProgress};
+use crate::failback_marks::{FailbackMarks, FailbackProgress, SKIPS_LOST};
 use crate::failback_state::CopyPosition;
 use crate::health::Health;
 use crate::loss::Loss;
@@ -81,14 +82,10 @@ pub(super) struct Facts<'a> {
     /// Of the topics that have failed over.
     pub recorded_loss: Loss,
     pub clients: ClientAccess,
-    /// The keys that a failback has left with other values on Kafka, if their number is known.
-    pub differing_keys: Option<i64>,
+
     /// From the checkpoints of the failback. `None` if they were not read.
     pub copy_positions: Option<BTreeMap<Key, CopyPosition>>,
-    /// The high watermarks on this cluster of the topics whose failback has finished.
-    pub local_ends: BTreeMap<Key, i64>,
-    /// The excluded topics that may have new records on this cluster. Read only after a failback.
-    pub written_exclusions: Vec<String>,
+
     /// `None` if the offsets were not compared.
     pub groups_ahead: Option<GroupsAhead>,
 }
@@ -109,19 +106,15 @@ impl<'a> Facts<'a> {
             is_source_secured: false,
             recorded_loss: Loss::default(),
             clients: ClientAccess::default(),
-            differing_keys: None,
             copy_positions: None,
-            local_ends: BTreeMap::new(),
-            written_exclusions: Vec::new(),
             groups_ahead: None,
         }
     }
 
-    /// The topics whose failback may have begun without finishing. A released failback has no
-    /// notice, so only its stored state shows that it may exist.
+    /// The topics whose failback may have begun. A released failback has no notice, so only its
+    /// stored state shows that it may exist.
     pub(super) fn topics_with_possible_checkpoints(&self) -> TopicSet<'a> {
-        let verified = self.topics_with_notice(Cause::FailbackVerified);
-        let mut topics = &self.failed_over_topics() - &verified;
+        let mut topics = self.failed_over_topics();
         topics.retain(|topic| self.memory.failbacks.contains_key(*topic));
         topics.extend(self.topics_with_notice(Cause::FailbackUnfinished));
         topics
@@ -273,7 +266,11 @@ impl<'a> Facts<'a> {
         let rows = all().filter(|row| !gone.contains(row.topic.as_str()));
         let mut unsalvaged = rows.filter(|row| !self.memory.salvaged.contains(&row.topic));
         // The source can still commit a transaction that the failover has aborted.
-        let has_loss = unsalvaged.any(|row| row.lost != Some(0) || row.open_transactions > Some(0));
+        let reverted = self.reverted_topics();
+        let has_loss = unsalvaged.any(|row| {
+            let is_reverted = reverted.contains(row.topic.as_str());
+            is_reverted || row.lost != Some(0) || row.open_transactions > Some(0)
+        });
         has_loss || self.has_notice(Cause::SplitBrain)
     }
 
@@ -282,6 +279,7 @@ impl<'a> Facts<'a> {
         let mut rows = self.recorded_loss.partitions().peekable();
         // The source can still commit a transaction that the failover has aborted.
         rows.peek().is_some()
+            && self.reverted_topics().is_empty()
             && rows.all(|row| row.lost == Some(0) && row.exact && row.open_transactions <= Some(0))
     }
 
@@ -295,23 +293,35 @@ impl<'a> Facts<'a> {
         marks.copied().unwrap_or_default()
     }
 
-    /// Topics with this notice that one command can continue. Those whose tables differ come
-    /// first, and then those with other differences.
-    pub(super) fn failback(&self, cause: Cause) -> (TopicSet<'a>, FailbackMarks) {
-        let mut topics = self.topics_with_notice(cause);
-        let all_marks = topics.iter().map(|topic| self.marks_of(topic));
-        let marks = all_marks
-            .max_by_key(|marks| (marks.left(Difference::Tables), marks.differences))
-            .unwrap_or_default();
-        topics.retain(|topic| self.marks_of(topic) == marks);
-        (topics, marks)
+    /// The topics that a failover has made writable again after the cutover of their failback.
+    pub(super) fn reverted_topics(&self) -> TopicSet<'a> {
+        let unfinished = self.topics_with_notice(Cause::FailbackUnfinished);
+        let mut topics = &self.failed_over_topics() - &unfinished;
+        topics.retain(|topic| self.progress_of(topic).cutover == Cutover::Reverted);
+        topics
     }
 
-    /// The topics of every finished failback that has left tables with other values on Kafka.
-    pub(super) fn topics_awaiting_table_choice(&self) -> TopicSet<'a> {
+    /// The topics whose failback has ended with new topics on Kafka, so that it cannot mirror them.
+    pub(super) fn rebuilt_topics(&self) -> TopicSet<'a> {
         let mut topics = self.topics_with_notice(Cause::FailbackVerified);
-        topics.retain(|topic| self.marks_of(topic).left(Difference::Tables));
+        topics.retain(|it| self.marks_of(it).has_other_topic_id() && self.memory.is_cut_over(it));
         topics
+    }
+
+    /// The topics whose failback has steps left, and that one command can continue.
+    pub(super) fn returning_topics(&self) -> (TopicSet<'a>, FailbackMarks) {
+        let verified = self.topics_with_notice(Cause::FailbackVerified);
+        let mut topics = self.topics_with_notice(Cause::FailbackUnfinished);
+        topics.extend(&verified - &self.rebuilt_topics());
+        let options_of = |topic: &str| self.marks_of(topic).options & !SKIPS_LOST;
+        // The applications of a topic that rejects writes are waiting.
+        let first = topics.iter().min_by_key(|it| !self.memory.is_cut_over(it));
+        let marks = FailbackMarks {
+            options: first.map_or(0, |topic| options_of(topic)),
+            differences: 0,
+        };
+        topics.retain(|topic| options_of(topic) == marks.options);
+        (topics, marks)
     }
 
     /// What the source cannot serve, if that stalls the mirror although some brokers respond.

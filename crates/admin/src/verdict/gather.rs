@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tarn_client::Bound;
 use tarn_mirror_model::notice::Cause;
 use tarn_wire::Str;
 use tarn_wire::messages::DescribeMirrorGroupsRequest;
@@ -12,12 +11,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, FailingItem, FailoverCost, GroupsAhead, TopicSet};
 use super::report::MirrorVerdict;
-use crate::brokers::{Brokers, Key};
+use crate::brokers::Brokers;
 use crate::client::Admin;
 use crate::consistent::some_of;
 use crate::describe::Description;
 use crate::error::AdminError;
-use crate::failback_state::{checkpoint_group, differing_keys};
+use crate::failback_state::checkpoint_group;
 use crate::groups::GroupOffsets;
 use crate::policy::FailoverOverrides;
 use crate::retry::POLL;
@@ -54,11 +53,7 @@ impl Admin {
         let covered = description.without_excluded(mirror);
         let mut facts = self.facts(mirror, &covered);
         facts.check = check;
-        if facts.has_notice(Cause::FailbackVerified) {
-            let rows = description.of_mirror(mirror).rows;
-            let written = Box::pin(self.excluded_with_new_records(mirror, &rows));
-            facts.written_exclusions = written.await;
-        }
+
         Box::pin(self.complete(facts)).await
     }
 
@@ -113,50 +108,29 @@ impl Admin {
         if !facts.topics_ahead_on_kafka().is_empty() {
             facts.groups_ahead = self.groups_ahead(mirror).await;
         }
-        let undecided = facts.topics_awaiting_table_choice();
-        if !undecided.is_empty() {
-            facts.differing_keys = self.count_differing_keys(mirror, &undecided).await;
-        }
+
         if Diagnosis::of(&facts).advises_failover() {
             self.plan_advised_failover(&mut facts).await;
         }
         MirrorVerdict::of(&facts)
     }
 
-    /// If the read fails, it stays unknown whether Tarn has accepted records since a copy.
+    /// If the read fails, the progress of the copy stays unknown.
     async fn read_checkpoints(&self, facts: &mut Facts<'_>) {
-        let verified = facts.topics_with_notice(Cause::FailbackVerified);
-        let finished = match verified.is_empty() {
-            true => names(facts.unjoined_copies()),
-            false => names(&verified | &facts.copied_new_topics()),
-        };
-        let possible = facts.topics_with_possible_checkpoints();
-        let mut topics = BTreeSet::from_iter(possible.into_iter().map(Str::from));
-        topics.extend(finished.iter().map(Str::from));
+        let topics = facts.topics_with_possible_checkpoints();
         if topics.is_empty() {
             return;
         }
-        let topics = Vec::from_iter(topics);
+        let topics = Vec::from_iter(topics.into_iter().map(Str::from));
         let tarn = Brokers::new("Tarn", self.cluster.clone(), topics, CHECKPOINTS_WAIT_MAX);
         let group = checkpoint_group(facts.mirror);
         let read = async {
             // This fails for a topic that the caller may not describe. OffsetFetch would omit it.
-            let described = tarn.topics().await?;
-            Ok::<_, AdminError>((described, tarn.committed(&group).await?))
+            tarn.topics().await?;
+            tarn.committed(&group).await
         };
-        let Ok(Ok((described, checkpoints))) = timeout(CHECKPOINTS_WAIT_MAX, read).await else {
-            return;
-        };
-        facts.add_checkpoints(&checkpoints);
-        let mut keys = Vec::<Key>::new();
-        for (topic, info) in described {
-            if finished.binary_search(&topic.to_string()).is_ok() {
-                keys.extend((0..info.partitions).map(|index| (topic.clone(), index)));
-            }
-        }
-        let read = timeout(FACT_WAIT_MAX, tarn.offsets(&keys, Bound::HighWatermark)).await;
-        if let Ok(Ok(ends)) = read {
-            facts.local_ends = keys.into_iter().zip(ends).collect();
+        if let Ok(Ok(checkpoints)) = timeout(CHECKPOINTS_WAIT_MAX, read).await {
+            facts.add_checkpoints(&checkpoints);
         }
     }
 
@@ -211,16 +185,6 @@ impl Admin {
         }
         let label = |(group, topics): (_, Vec<_>)| format!("{group} ({})", some_of(&topics));
         Some(topics_of.into_iter().map(label).collect())
-    }
-
-    /// `None` if the checkpoints of the failback are gone, or the caller may not read them.
-    async fn count_differing_keys(&self, mirror: &str, topics: &TopicSet<'_>) -> Option<i64> {
-        let tarn = Brokers::new("Tarn", self.cluster.clone(), vec![], FACT_WAIT_MAX);
-        let read = timeout(FACT_WAIT_MAX, differing_keys(&tarn, mirror)).await;
-        let mut counts = read.ok()?.ok()?;
-        counts.retain(|(topic, _), _| topics.contains(topic.as_str()));
-        let keys = counts.into_values().fold(0, i64::saturating_add);
-        (keys > 0).then_some(keys)
     }
 
     async fn is_source_secured(&self, mirror: &str) -> bool {

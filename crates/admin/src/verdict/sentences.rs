@@ -8,7 +8,6 @@ use super::diagnosis::Diagnosis;
 use super::facts::{Facts, SourceFault, is_live_item};
 use crate::consistent::some_of;
 use crate::describe::PartitionRow;
-use crate::failback_marks::Difference;
 use crate::format::{span, utc};
 use crate::health::Health;
 use crate::lag::Lag;
@@ -55,21 +54,7 @@ impl Facts<'_> {
         if self.serves_applications() && self.clients.is_closed {
             sentences.push("A standby listener is closed, so applications cannot connect.".into());
         }
-        sentences.extend(self.left_behind());
         sentences.join(" ")
-    }
-
-    fn left_behind(&self) -> Option<String> {
-        let (_, marks) = self.failback(Cause::FailbackVerified);
-        let kinds = [
-            (Difference::Tables, "values of compacted topics"),
-            (Difference::Topics, "topics that are in no mirror"),
-            (Difference::Configs, "topic configs"),
-            (Difference::Acls, "ACLs"),
-        ];
-        let left = kinds.into_iter().filter(|(kind, _)| marks.left(*kind));
-        let names = Vec::from_iter(left.map(|(_, name)| name));
-        (!names.is_empty()).then(|| format!("The failback left behind: {}.", names.join(", ")))
     }
 
     fn headline(&self, diagnosis: Diagnosis) -> String {
@@ -204,7 +189,7 @@ impl Facts<'_> {
     }
 
     pub(super) fn lost_offsets(&self) -> Option<i64> {
-        if self.serves_applications() {
+        if self.serves_applications() && self.reverted_topics().is_empty() {
             return self.recorded_loss.lost();
         } else if self.rows.is_empty() || self.is_after_failover() {
             return None;
@@ -225,7 +210,10 @@ impl Facts<'_> {
                 Some("Kafka may still lack records written since the failover.".into())
             }
             Some(Cause::FailbackVerified) => {
-                Some("What either cluster has accepted since then has no copy.".into())
+                Some("What Kafka has accepted since then has no copy.".into())
+            }
+            _ if self.is_after_failover() && !self.reverted_topics().is_empty() => {
+                Some("Tarn lacks what Kafka accepted after the cutover of the failback.".into())
             }
             _ if self.is_after_failover() => {
                 let mut text = self.recorded_loss.headline()?;

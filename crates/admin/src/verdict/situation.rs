@@ -36,10 +36,8 @@ pub enum Situation {
     FailedOver,
     /// They have, and the source still accepts writes.
     SplitBrain,
-    /// A failback has begun and not finished.
+    /// A failback has begun, and the topics are not mirrored yet.
     FailingBack,
-    /// Topics are back on Kafka, and not mirrored yet.
-    FailedBack,
 }
 
 impl Situation {
@@ -59,9 +57,8 @@ impl Situation {
             None if facts.rows.is_empty() => Situation::Empty,
             None if facts.is_after_failover() => match facts.notice_since_failover() {
                 Some(Cause::SplitBrain) => Situation::SplitBrain,
-                Some(Cause::FailbackUnfinished) => Situation::FailingBack,
-                Some(Cause::FailbackVerified) => Situation::FailedBack,
-                _ => Situation::FailedOver,
+                Some(_) => Situation::FailingBack,
+                None => Situation::FailedOver,
             },
             None if facts.is_stalled() => Situation::Stalled,
             None if facts.has_health(Health::Paused) => Situation::Paused,
@@ -79,7 +76,7 @@ impl Situation {
 
     /// Whether every topic has failed over.
     pub fn is_after_failover(self) -> bool {
-        use Situation::{FailedBack, FailedOver, FailingBack, SplitBrain};
-        matches!(self, FailedOver | SplitBrain | FailingBack | FailedBack)
+        use Situation::{FailedOver, FailingBack, SplitBrain};
+        matches!(self, FailedOver | SplitBrain | FailingBack)
     }
 }

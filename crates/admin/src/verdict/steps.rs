@@ -110,7 +110,7 @@ impl Facts<'_> {
             let advice = self.advice(Diagnosis::after_failover(self));
             let state = if is_unfinished { "begun" } else { "finished" };
             return vec![
-                format!("A failback to Kafka has {state}. A failover does not undo it."),
+                format!("A failback to Kafka has {state}. What it has copied stays on Kafka."),
                 advice_line(&advice.text.replace('\n', " "), advice.action.as_ref()),
             ];
         }
@@ -135,7 +135,7 @@ impl Facts<'_> {
         let steps = NextSteps {
             mirror: self.mirror,
             clients: &self.clients,
-            loss: Some(&self.recorded_loss),
+            loss: Some(&self.recorded_loss).filter(|_| self.reverted_topics().is_empty()),
             is_salvaged: self.is_salvaged(),
             consumer_outlook: &consumer_outlook,
         };

@@ -1,6 +1,5 @@
 //! Which cluster the applications have used since a failover, and what follows from that. Pure.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -166,7 +165,12 @@ impl<'a> Facts<'a> {
         rows.retain(|_, of_topic| {
             of_topic.is_empty() || of_topic.iter().any(|row| is_awaited(row))
         });
-        &TopicSet::from_iter(rows.into_keys()) & &self.topics_without_failback()
+        let mut awaited = TopicSet::from_iter(rows.into_keys());
+        let reverted = self.reverted_topics();
+        if self.is_silent_since_cutover(&reverted) {
+            awaited.extend(reverted);
+        }
+        &awaited & &self.topics_without_failback()
     }
 
     /// The topics with partitions that were added after the failover, as long as the source
@@ -190,9 +194,8 @@ impl<'a> Facts<'a> {
         let returned = self.topics_with_notice(Cause::FailbackVerified);
         let mut usage = self.usage();
         usage.retain(|topic| !returned.contains(topic.topic.as_str()));
-        let is_unused = usage.iter().all(TopicUsage::is_untouched_on_tarn)
-            && !self.has_notice(Cause::NewTopic)
-            && !self.needs_another_copy();
+        let is_unused =
+            usage.iter().all(TopicUsage::is_untouched_on_tarn) && !self.has_notice(Cause::NewTopic);
         match is_unused {
             true => self.topics_ahead_on_kafka(),
             false => TopicSet::new(),
@@ -267,13 +270,6 @@ impl<'a> Facts<'a> {
         topics
     }
 
-    /// Whether the `condition` holds for a checkpoint of a failed-over partition.
-    pub(super) fn has_checkpoint(&self, condition: fn(&CopyPosition) -> bool) -> bool {
-        let rows = self.recorded_loss.partitions();
-        let mut positions = rows.filter_map(|row| self.copy_position(row));
-        positions.any(condition)
-    }
-
     /// The offsets of these topics that the failback has yet to copy, according to its checkpoints.
     pub(super) fn uncopied_offsets(&self, topics: &TopicSet<'_>) -> Option<i64> {
         self.copy_positions.as_ref()?;
@@ -296,84 +292,29 @@ impl<'a> Facts<'a> {
         total(rows.map(uncopied))
     }
 
-    /// Whether Kafka is known to have grown beyond the finished copy of one of these topics.
-    pub(super) fn has_written_on_kafka(&self, topics: &TopicSet<'_>) -> bool {
+    /// Whether the source does not respond about these topics, which have had a cutover.
+    pub(super) fn is_silent_since_cutover(&self, topics: &TopicSet<'_>) -> bool {
+        let is_at_source = |topic: &str| !self.marks_of(topic).has(StoredOption::OtherAddress);
         let rows = self.recorded_loss.partitions();
-        let mut rows = rows.filter(|row| topics.contains(row.topic.as_str()));
-        rows.any(|row| {
-            let is_at_source = !self.marks_of(&row.topic).has(StoredOption::OtherAddress);
-            let kafka_end = row.usage.current_source_end.filter(|_| is_at_source);
-            let position = self.copy_position(row);
-            position.is_some_and(|position| position.has_later_records_on_kafka(kafka_end))
-        })
-    }
-
-    /// The offsets that Tarn has accepted since the finished copy of these topics.
-    pub(super) fn late_offsets(&self, topics: &TopicSet<'_>) -> Option<i64> {
-        let positions = self.copy_positions.as_ref()?;
-        let ends = self.local_ends.iter();
-        let ends = ends.filter(|((topic, _), _)| topics.contains(topic.as_str()));
-        total(ends.map(|(key, end)| Some((end - positions.get(key)?.next_offset()).max(0))))
-    }
-
-    /// Whether a failback has finished, and nothing shows that its applications have left Tarn.
-    fn awaits_applications_on_kafka(&self) -> bool {
-        let returned = self.topics_with_notice(Cause::FailbackVerified);
-        let is_resuming = |topic: &&str| self.marks_of(topic).has(StoredOption::ResumeMirroring);
-        !returned.iter().all(is_resuming) && !self.has_written_on_kafka(&returned)
-    }
-
-    /// A failback ends after a quiet period, which does not show that applications have stopped.
-    pub(super) fn needs_another_copy(&self) -> bool {
-        let returned = self.topics_with_notice(Cause::FailbackVerified);
-        self.late_offsets(&returned) > Some(0) && self.awaits_applications_on_kafka()
+        let rows =
+            rows.filter(|row| topics.contains(row.topic.as_str()) && is_at_source(&row.topic));
+        let mut ends = rows.map(|row| row.usage.current_source_end).peekable();
+        ends.peek().is_some() && ends.all(|end| end.is_none())
     }
 
     /// The topics that are in no mirror, and that a failback has copied.
-    pub(super) fn copied_new_topics(&self) -> TopicSet<'_> {
+    fn copied_new_topics(&self) -> TopicSet<'_> {
         let mut topics = TopicSet::from_iter(self.memory.progress.keys().map(String::as_str));
         topics.retain(|topic| self.progress_of(topic).phase == FailbackPhase::Finished);
         &topics - &self.topics()
     }
 
-    /// Those of them that the mirror includes. They cannot join it, because Kafka's ID differs.
+    /// Those of them that the mirror includes, or that reject writes. They cannot join the mirror,
+    /// because Kafka's ID differs.
     pub(super) fn unjoined_copies(&self) -> TopicSet<'_> {
-        &self.copied_new_topics() & &self.topics_with_notice(Cause::Unjoined)
-    }
-
-    /// The topics that were created on Tarn, and have records to copy.
-    pub(super) fn uncopied_new_topics(&self) -> TopicSet<'_> {
-        let mut topics = TopicSet::new();
-        if self.awaits_applications_on_kafka() {
-            topics = self.copied_new_topics();
-            topics.retain(|topic| self.late_offsets(&TopicSet::from([*topic])) > Some(0));
-        }
-        &topics | &self.topics_with_notice(Cause::NewTopic)
-    }
-
-    /// Those of them that the next failback names. Empty once each has had its own attempt.
-    ///
-    /// One topic can have a run rejected, which marks all of its topics with the same time. They
-    /// are then tried alone and in order, so the times of the topics that were tried ascend.
-    pub(super) fn new_topics_to_copy(&self) -> TopicSet<'_> {
-        // An earlier rejection can be due to the topics that have failed over.
-        let notices = self.notices_of(Cause::FailbackVerified);
-        let verified_ms = notices.filter_map(|notice| notice.since_ms).max();
-        let rejected_ms = |topic: &str| {
-            let at_ms = self.progress_of(topic).rejection.map(|it| it.at_ms);
-            at_ms.filter(|at_ms| Some(*at_ms) > verified_ms)
-        };
-        let topics = self.uncopied_new_topics().into_iter();
-        let (untried, rejected): (Vec<_>, Vec<_>) =
-            topics.partition(|topic| rejected_ms(topic).is_none());
-        if !untried.is_empty() {
-            return TopicSet::from_iter(untried);
-        }
-        let next = |pair: &[_]| match rejected_ms(pair[0]).cmp(&rejected_ms(pair[1])) {
-            Ordering::Less => None,
-            Ordering::Equal => Some(pair[0]),
-            Ordering::Greater => Some(pair[1]),
-        };
-        TopicSet::from_iter(rejected.windows(2).find_map(next))
+        let unjoined = self.topics_with_notice(Cause::Unjoined);
+        let mut topics = self.copied_new_topics();
+        topics.retain(|topic| unjoined.contains(topic) || self.memory.is_cut_over(topic));
+        topics
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! Guards M-51 and M-70.
 
+use std::collections::BTreeSet;
+
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::Cause;
@@ -16,11 +18,10 @@ use super::advice::{Advice, Text};
 use super::facts::{Facts, TopicSet};
 use super::usage::{TopicUsage, UsedSide};
 use crate::consistent::some_of;
-use crate::failback_marks::{Difference, MAX_PADDING_DEFAULT, StoredOption};
-use crate::failback_state::{CopyPosition, REPLACEMENT_CHOICES};
+use crate::failback_marks::{SKIPS_LOST, StoredOption};
+use crate::failback_state::REPLACEMENT_CHOICES;
 use crate::format::utc;
 use crate::omissions::LOST_TOPIC_CHOICES;
-use crate::table_choice::table_choice;
 
 /// The options that every run of one failback needs.
 const LASTING_OPTIONS: [StoredOption; 2] =
@@ -153,12 +154,13 @@ impl Facts<'_> {
         format!("If their applications are to move to Tarn, point them at {address}.")
     }
 
-    fn stay_on_source(&self, text: Text, topics: &TopicSet<'_>) -> Advice {
+    fn stay_on_source(&self, mut text: Text, topics: &TopicSet<'_>) -> Advice {
         let fenced = topics & &self.fenced_topics();
         if !fenced.is_empty() {
             return text.run(STAY_FENCED, self.on_topics(Subcommand::Unfence, &fenced));
         }
-        text.run_in_full(STAY, self.add_again(topics))
+        text.add(STAY);
+        text.finish_in_full(self.add_again(topics))
     }
 
     /// With `--all`, an add would select every topic of the source.
@@ -317,16 +319,7 @@ impl Facts<'_> {
         if topics != lost {
             topics = &topics - &lost;
         }
-        let new_topics = self.topics_with_notice(Cause::NewTopic);
-        if !new_topics.is_empty() {
-            text.note(format!(
-                "These topics were created on Tarn after the failover: {}. A second failback \
-                 copies them, before the applications start on Kafka.",
-                names(&new_topics)
-            ));
-        }
         let mut failback = self.failback_on(&topics, &[]);
-        self.keep_offsets(&mut failback, text);
         let at_risk = self.topics_at_risk_of_displacement();
         if !at_risk.is_empty() {
             failback.doubts.push(format!(
@@ -352,39 +345,15 @@ impl Facts<'_> {
         failback
     }
 
-    /// An offset gap shows that applications store offsets outside Kafka. The option is rejected
-    /// once a record has been copied without it.
-    fn keep_offsets(&self, failback: &mut Failback, text: &mut Text) {
-        let rows = self.recorded_loss.partitions();
-        let gaps = rows.map(|row| i64::from(row.offset_gap));
-        let markers = gaps.fold(0, i64::saturating_add);
-        let is_too_late = self.has_begun_copy(&self.failed_over_topics());
-        if markers == 0 || is_too_late {
-            return;
-        }
-        text.note(
-            "The failover left an offset gap, so --keep-offsets pads Kafka's logs until the \
-             records have Tarn's offsets. It cannot be added later. Without it, an application \
-             that stores offsets outside Kafka skips records, unless you reset those offsets.",
-        );
-        failback.command = failback.command.clone().with("--keep-offsets");
-        if markers >= MAX_PADDING_DEFAULT {
-            let limit = markers.saturating_add(MAX_PADDING_DEFAULT).to_string();
-            failback.command = failback.command.clone().option("--max-padding", &limit);
-            let markers = count(markers, "marker");
-            failback
-                .doubts
-                .push(format!("The gaps need up to {markers}."));
-        }
-    }
-
-    fn has_begun_copy(&self, topics: &TopicSet<'_>) -> bool {
-        let mut phases = topics.iter().map(|topic| self.progress_of(topic).phase);
-        phases.any(|phase| phase >= FailbackPhase::Copying)
-    }
-
     fn failback_on(&self, topics: &TopicSet<'_>, options: &[StoredOption]) -> Failback {
         let mut command = self.on_topics(Subcommand::Failback, topics);
+        // The new topics belong to the same applications, and `--all` selects them too.
+        if let Some(named) = command.topics() {
+            let mut named = BTreeSet::from_iter(named.iter().cloned());
+            let new_topics = self.topics_with_notice(Cause::NewTopic);
+            named.extend(new_topics.into_iter().map(String::from));
+            command = command.on_topics(named);
+        }
         for option in options {
             command = command.with(option.flag());
         }
@@ -407,12 +376,41 @@ impl Facts<'_> {
     }
 
     pub(super) fn repeat_failback(&self) -> Advice {
-        let (topics, marks) = self.failback(Cause::FailbackUnfinished);
-        let mut options = marks.options_among(&StoredOption::ALL);
-        // New topics follow in their own step, because one of them can have a run rejected.
-        options.retain(|option| *option != StoredOption::CopyNewTopics);
-        let failback = self.failback_on(&topics, &options);
-        let mut text = self.copy_progress();
+        let (topics, marks) = self.returning_topics();
+        let options = marks.options_among(&StoredOption::ALL);
+        let mut failback = self.failback_on(&topics, &options);
+        let marked = self.memory.failbacks.iter();
+        let skipped = marked.filter(|(_, of_topic)| of_topic.options == marks.options | SKIPS_LOST);
+        let skipped = Vec::from_iter(skipped.map(|(topic, _)| topic.as_str())).join(",");
+        if !skipped.is_empty() {
+            failback.command = failback.command.option("--skip-lost", &skipped);
+        }
+        let is_cut_over = topics.iter().all(|topic| self.memory.is_cut_over(topic));
+        let is_finished = topics.is_subset(&self.topics_with_notice(Cause::FailbackVerified));
+        let mut text = Text::default();
+        match (is_cut_over, is_finished) {
+            (true, _) if self.is_silent_since_cutover(&topics) => {
+                text.note("Tarn rejects writes since the cutover, and Kafka does not respond.");
+                let repeat = failback.command;
+                text.note(format!("If Kafka returns, repeat the failback: {repeat}"));
+                let failover = self.on_topics(Subcommand::Failover, &topics);
+                let purpose = "If it is lost, fail over, which makes Tarn writable again:";
+                return text.run(purpose, failover);
+            }
+            (true, true) => {
+                text.note("Tarn rejects writes, and the groups have their offsets on Kafka.");
+                text.add("Start the applications of these topics on Kafka.");
+            }
+            (true, false) => {
+                text.note("Tarn rejects writes, and the groups may not be on Kafka yet.");
+                text.add("Keep the applications stopped.");
+            }
+            (false, true) => {
+                text.note("The copy has ended without a cutover, so Tarn still accepts writes.");
+                text.add("Stop any application that runs on Tarn.");
+            }
+            (false, false) => text = self.copy_progress(),
+        }
         let effects = destructive_effects(&options);
         if !effects.is_empty() {
             text.note_each(effects);
@@ -461,142 +459,64 @@ impl Facts<'_> {
         text
     }
 
-    pub(super) fn offer_table_choice(&self) -> Advice {
-        let (_, marks) = self.failback(Cause::FailbackVerified);
-        let options = marks.options_among(&LASTING_OPTIONS);
-        let failback = self.failback_on(&self.topics_awaiting_table_choice(), &options);
-        let mut text = Text::default();
-        text.note(table_choice(self.differing_keys));
-        text.run(
-            "To count the keys of each table:",
-            failback.command.with("--dry-run"),
-        )
-    }
-
-    pub(super) fn copy_late_records(&self) -> Advice {
-        let topics = self.topics_with_notice(Cause::FailbackVerified);
-        let (_, marks) = self.failback(Cause::FailbackVerified);
-        let mut text = Text::default();
-        text.note_each(self.late_records(&topics));
-        text.add(
-            "Do not start them on Kafka yet. If they already run there, add --resume-mirroring, \
-             which saves the records that it cannot copy.",
-        );
-        let failback = self.failback_on(&topics, &marks.options_among(&LASTING_OPTIONS));
-        failback.advise(text, "To copy the records:")
-    }
-
-    fn late_records(&self, topics: &TopicSet<'_>) -> Option<String> {
-        let offsets = self.late_offsets(topics).filter(|offsets| *offsets > 0)?;
-        Some(format!(
-            "Kafka lacks {} that Tarn has accepted since the copy. Stop the applications on Tarn.",
-            count(offsets, "offset")
-        ))
-    }
-
     pub(super) fn copy_new_topics(&self) -> Advice {
         let mut text = Text::default();
-        let new_topics = self.uncopied_new_topics();
+        let new_topics = self.topics_with_notice(Cause::NewTopic);
         text.note(format!(
             "These topics were created on Tarn after the failover, and Kafka lacks their records: \
              {}.",
             names(&new_topics)
         ));
-        let (_, marks) = self.failback(Cause::FailbackVerified);
-        let mut options = vec![StoredOption::CopyNewTopics];
-        options.extend(marks.options_among(&LASTING_OPTIONS));
-        let next = self.new_topics_to_copy();
-        if next.is_empty() {
-            let copy = self.failback_on(&new_topics, &options).command;
-            let release = self.on_topics(Subcommand::Failback, &new_topics);
-            text.add(format!(
-                "Their copy was rejected. Once the obstacle is gone, repeat {copy}. To leave them \
-                 on Tarn instead: {}",
-                release.with("--release")
-            ));
-            return text.say();
-        }
         text.add("To leave them on Tarn, name them in a failback with --release.");
-        let listed = TopicSet::from_iter(next.into_iter().take(LISTED_TOPICS_MAX));
-        let mut command = self.failback_on(&listed, &options).command;
-        if self.has_checkpoint(CopyPosition::keeps_offsets) && !self.has_begun_copy(&listed) {
-            command = command.with("--keep-offsets");
-        }
         let purpose = "To copy them, which must be done before their applications start on Kafka:";
-        text.run_in_full(purpose, command)
+        self.failback_of_new(text, &new_topics, purpose)
     }
 
-    /// Starts the applications of these returned topics, if Kafka has all of their records.
-    fn start_on_kafka(&self, topics: &TopicSet<'_>) -> Text {
-        let mut text = Text::default();
-        text.note_each(self.late_records(topics));
-        match self.late_offsets(topics) {
-            Some(0) => text.add(
-                "Start the applications of these topics on Kafka. If one has run on Tarn since the \
-                 failback, first stop it, and repeat the failback.",
-            ),
-            Some(_) => {}
-            None => text.add(
-                "It is unknown whether Tarn has accepted records since the copy. Unless the \
-                 applications run on Kafka already, repeat the failback before they start there.",
-            ),
+    fn failback_of_new(&self, mut text: Text, topics: &TopicSet<'_>, purpose: &str) -> Advice {
+        let mut options = vec![StoredOption::CopyNewTopics];
+        if let Some(topic) = self.rebuilt_topics().first() {
+            options.extend(self.marks_of(topic).options_among(&LASTING_OPTIONS));
         }
-        let returned = self.topics_with_notice(Cause::FailbackVerified);
-        let mut others = &(&self.failed_over_topics() - &returned) | &self.uncopied_new_topics();
-        others.extend(self.written_exclusions.iter().map(String::as_str));
-        if !others.is_empty() {
-            text.note(format!(
-                "On Kafka, an application misses what it has done on Tarn in these topics, which \
-                 have not returned: {}.",
-                names(&others)
-            ));
-        }
-        text
+        let mut failback = self.failback_on(topics, &options);
+        let listed = topics.iter().copied().take(LISTED_TOPICS_MAX);
+        failback.command = failback.command.on_topics(listed);
+        failback.explain(&mut text, purpose);
+        text.finish_in_full(failback.command())
     }
 
     /// It has no action, because it deletes topics on Tarn.
     pub(super) fn mirror_anew(&self) -> Advice {
-        let (mut topics, _) = self.failback(Cause::FailbackVerified);
+        let mut topics = self.rebuilt_topics();
         let mut text = Text::default();
         if topics.is_empty() {
             topics = self.unjoined_copies();
-            text.note_each(self.late_records(&topics));
         } else {
-            text.note(self.start_on_kafka(&topics).say().text);
             text.note("If Kafka is a new cluster, it needs a new mirror.");
         }
-        if self.late_offsets(&topics) != Some(0) {
-            text.note("Save any records that Kafka lacks, because the deletion loses them.");
+        let mut writable = topics.clone();
+        writable.retain(|topic| !self.memory.is_cut_over(topic));
+        if !writable.is_empty() {
+            let names = names(&writable);
+            text.note(format!(
+                "Tarn still accepts writes to {names} after their copy."
+            ));
+            return self.failback_of_new(text, &writable, "To copy any such records:");
         }
         let listed = || topics.iter().copied().take(LISTED_TOPICS_MAX);
         let delete = Command::new(Subcommand::DeleteTopic).on_topics(listed());
         let add = self.on_mirror(Subcommand::Add).on_topics(listed());
-        let created = names(&topics);
-        text.note(format!("The failback has created {created} on Kafka."));
+        text.note(format!(
+            "Kafka has all records of {}, under other topic IDs, and Tarn rejects writes to them. \
+             If Kafka is lost now, a failover makes them writable again.",
+            names(&topics)
+        ));
         text.add(format!(
-            "To mirror these topics, delete them on this cluster and add them: {}; {}",
+            "Start the applications of these topics on Kafka. To mirror them, delete them on this \
+             cluster and add them: {}; {}",
             delete.full_line(),
             add.full_line()
         ));
         text.say()
-    }
-
-    pub(super) fn resume_mirroring(&self) -> Advice {
-        let (topics, marks) = self.failback(Cause::FailbackVerified);
-        let mut options = marks.options_among(&LASTING_OPTIONS);
-        options.push(StoredOption::ResumeMirroring);
-        let mut text = self.start_on_kafka(&topics);
-        if self.late_offsets(&topics) > Some(0) {
-            text.note("The command saves those records in a file if it cannot copy them.");
-        }
-        if marks.left(Difference::Tables) {
-            text.note(
-                "Applications have written to these topics on Kafka since the failback, so the \
-                 keys that differed keep Kafka's values.",
-            );
-        }
-        let failback = self.failback_on(&topics, &options);
-        failback.advise(text, "To mirror them again:")
     }
 }
 

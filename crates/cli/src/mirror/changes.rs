@@ -178,7 +178,9 @@ impl Session<'_> {
         let is_consistent = plan.change.consistent;
         let at_source = self.console.record_plan(plan.source_plan());
         // With --yes the preview would only add the wait for a dead source to the RTO.
-        let changes_nothing = plan.expected.topics.is_empty() && !plan.change.fence;
+        let changes_nothing = plan.expected.topics.is_empty()
+            && plan.expected.cut_over.is_empty()
+            && !plan.change.fence;
         if !it.confirm.dry_run && (it.confirm.yes || changes_nothing) {
             for warning in &plan.expected.warnings {
                 self.admin.events().warn(warning);

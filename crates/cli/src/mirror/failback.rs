@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
+use tarn_admin::{AdminError, Cancellation, ErrorKind, failback_choices};
 use tarn_copy_back::failback::{self, FailbackOptions, FailbackReport};
+use tokio::sync::oneshot;
 
 use super::arguments::Target;
 use super::session::Session;
@@ -20,12 +22,22 @@ const REMOVE_MEMBERS: &str = "\
 Kafka can list a crashed consumer for minutes. Remove these members only if they no longer run.
 Remove them from their groups on Kafka, instead of waiting?";
 
+const ARE_STOPPED: &str = "\
+The copy has caught up, and Tarn is quiet. At the cutover, Tarn stops accepting writes.
+Are all applications on Tarn stopped, also idle producers and consumers that use assign()?";
+
+const NOT_STOPPED: &str = "\
+There was no cutover, so Tarn still accepts writes. Stop the applications, and run the command again";
+
+const NOT_MIRRORED: &str = "\
+The applications can stay on Kafka, but Tarn is not their standby until the command is repeated.\n";
+
 const COPY_OPTIONS: [&str; 13] = [
     "to_bootstrap_server",
     "to_command_config",
     "quiet_period",
     "deadline",
-    "resume_mirroring",
+    "skip_lost",
     "reconcile_tables",
     "copy_new_topics",
     "copy_configs",
@@ -38,17 +50,16 @@ const COPY_OPTIONS: [&str; 13] = [
 
 /// Return failed-over topics to Apache Kafka.
 ///
-/// Copies the committed records written since the failover exactly once, verifies them, follows
-/// until Tarn's producers and consumers stop, and translates group offsets. After an interruption,
-/// run it again; a new run stops an earlier one. Differences in compacted topics, new topics,
-/// configs and ACLs are listed, and each kind is copied only with its option. --timeout is how long
-/// a failing request is retried.
+/// Copies the committed records written since the failover exactly once, and verifies them. Once the
+/// applications have stopped, Tarn rejects writes, and the groups move to Kafka. Tarn then mirrors
+/// the topics again. A plan that would skip records, mix tables or leave changes behind is rejected
+/// until you choose. After an interruption, run it again; a new run stops an earlier one. --timeout
+/// is how long a failing request is retried.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tarn mirror failback prod --all --dry-run
   tarn mirror failback prod orders payments --to-command-config kafka.properties
-  tarn mirror failback prod --all --copy-new-topics
-  tarn mirror failback prod --all --resume-mirroring --yes")]
+  tarn mirror failback prod --all --skip-lost invoices --reconcile-tables")]
 #[command(override_usage = "tarn mirror failback [OPTIONS] <MIRROR> <TOPIC...|--all>")]
 pub(super) struct Failback {
     #[command(flatten)]
@@ -59,30 +70,36 @@ pub(super) struct Failback {
     /// Client properties (TLS, SASL) for Kafka.
     #[arg(long, value_name = "FILE")]
     to_command_config: Option<PathBuf>,
-    /// How long Kafka must receive no writes before the copy, and Tarn at its end [default: 5s]
+    /// How long Kafka must receive no writes before the copy, and Tarn before the cutover
+    /// [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = DURATION.parser())]
     quiet_period: Option<Duration>,
-    /// Stop with exit code 2 if the copy has not ended by then [default: no limit]
+    /// Stop with exit code 2 if the groups have not moved by then [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = DURATION.parser())]
     deadline: Option<Duration>,
-    /// Mirror the topics again once the copy is verified, which truncates them on Tarn.
-    #[arg(long)]
-    resume_mirroring: bool,
-    /// Replace Kafka's value of each key of a compacted topic that differs, with Tarn's value or a
-    /// tombstone.
-    #[arg(long)]
-    reconcile_tables: bool,
-    /// Also copy the selected topics that are in no mirror.
-    #[arg(long)]
-    copy_new_topics: bool,
-    /// Set Tarn's topic configs on Kafka where they differ.
-    #[arg(long)]
-    copy_configs: bool,
-    /// Create and delete the applications' ACLs on Kafka, so that they equal Tarn's.
-    #[arg(long)]
-    copy_acls: bool,
+    /// Let groups skip the records that only Kafka has in these topics, instead of replaying them.
+    #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
+    skip_lost: Vec<String>,
+    /// Keep Tarn's table of a compacted topic that has two histories, which replaces Kafka's
+    /// values. With false, keep Kafka's table, and save Tarn's records in files.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    reconcile_tables: Option<bool>,
+    /// Also copy the selected topics that are in no mirror. With false, leave them on Tarn.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    copy_new_topics: Option<bool>,
+    /// Set Tarn's topic configs on Kafka where they differ. With false, keep Kafka's.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    copy_configs: Option<bool>,
+    /// Create and delete the applications' ACLs on Kafka, so that they equal Tarn's. With false,
+    /// keep Kafka's.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", hide_possible_values = true)]
+    copy_acls: Option<bool>,
     /// Continue although Kafka's retention or compaction can remove copied records, unread records,
-    /// or records and values that only Kafka has.
+    /// or records that only Kafka has.
     #[arg(long)]
     accept_removal: bool,
     /// Merge batches only up to this size [default: 1 MiB, or what Kafka's consumer quotas allow]
@@ -96,8 +113,8 @@ pub(super) struct Failback {
     /// The most markers that one run writes, at 78 bytes each [default: 10000000]
     #[arg(long, value_name = "MARKERS", value_parser = clap::value_parser!(i64).range(0..))]
     max_padding: Option<i64>,
-    /// Do not fail back: stop a running failback, and stop keeping tombstones for one. For a topic
-    /// that was created after the failover, this ends its notice.
+    /// Do not fail back: stop a running failback, accept writes again after its cutover, and stop
+    /// keeping tombstones. For a topic that was created after the failover, this ends its notice.
     #[arg(long, conflicts_with_all = COPY_OPTIONS)]
     pub(super) release: bool,
     #[command(flatten)]
@@ -109,6 +126,25 @@ fn other_cluster(arguments: &Failback, plan: &FailbackReport) -> String {
     let id = plan.target_cluster_id.as_ref();
     let id = id.filter(|_| arguments.to_bootstrap_server.is_some());
     Layout::Full.lines("Target: ", id.map(|id| format!("{id} at {}", plan.target)))
+}
+
+/// Runs a failback until the applications may start on Kafka.
+async fn cut_over(
+    failback: &mut failback::Failback<'_>,
+    is_confirmed_ahead: bool,
+    cancellation: &Cancellation,
+) -> Result<(), AdminError> {
+    failback.catch_up(cancellation).await?;
+    if !is_confirmed_ahead && failback.ends_writes() {
+        let (sender, answer) = oneshot::channel();
+        // After Ctrl-C, the runtime would wait for a blocking task that still reads the terminal.
+        std::thread::spawn(move || sender.send(is_confirmed(ARE_STOPPED).unwrap_or(false)));
+        let answer = cancellation.unless_aborted(async { Ok(answer.await == Ok(true)) });
+        if !answer.await.unwrap_or(false) {
+            return Err(AdminError::NotReached(NOT_STOPPED.into()));
+        }
+    }
+    failback.cut_over(cancellation).await
 }
 
 impl Session<'_> {
@@ -128,7 +164,7 @@ impl Session<'_> {
             quiet_period: (it.quiet_period).unwrap_or(FailbackOptions::default().quiet_period),
             deadline: it.deadline,
             retry_limit: self.step_limit(),
-            resume_mirroring: it.resume_mirroring,
+            skip_lost: it.skip_lost.iter().cloned().collect(),
             reconcile_tables: it.reconcile_tables,
             copy_new_topics: it.copy_new_topics,
             copy_configs: it.copy_configs,
@@ -143,7 +179,25 @@ impl Session<'_> {
             true => failback::plan(&self.admin, mirror, &topics, options).await,
             false => failback::plan_run(&self.admin, mirror, &topics, options).await,
         };
-        Box::pin(self.approve_and_run(it, planned?)).await
+        let failback = planned.map_err(|error| self.with_commands(error))?;
+        Box::pin(self.approve_and_run(it, failback)).await
+    }
+
+    /// Shows the open choices of an error, each answer with its whole command.
+    fn with_commands(&self, error: AdminError) -> CliError {
+        let AdminError::OpenChoices(mut choices) = error else {
+            return error.into();
+        };
+        for answer in choices.iter_mut().flat_map(|choice| &mut choice.answers) {
+            if let Some(option) = &answer.option {
+                answer.command = self.console.command_with(option);
+            }
+        }
+        self.console.record(json!({"choices": choices}));
+        eprint!("{}", failback_choices::text(&choices));
+        let heading = failback_choices::heading(&choices);
+        let message = format!("{heading}. One command can have the options of several answers");
+        CliError::new(ErrorKind::Rejected, message)
     }
 
     async fn approve_and_run(
@@ -154,7 +208,6 @@ impl Session<'_> {
         let (mirror, layout) = (&it.target.mirror, self.console.layout);
         let mut plan = failback.report().await;
         if it.confirm.dry_run {
-            failback.check_rights_on_tarn().await?;
             plan.plan.command = self.console.command_without_dry_run();
         }
         let verdict = self.step(self.admin.verdict(mirror)).await.ok();
@@ -165,7 +218,7 @@ impl Session<'_> {
             false => other_cluster(it, &plan),
         };
         let text = lead
-            + &plan.plan_text(it.resume_mirroring, is_salvaged, layout)
+            + &plan.plan_text(is_salvaged, layout)
             + &render::failback::tables(&plan, false, layout);
         let asks = it.confirm.dry_run || !plan.topics.is_empty();
         if asks && !self.console.approve(&it.confirm, &plan, &text)? {
@@ -176,12 +229,19 @@ impl Session<'_> {
         } else if !plan.topics.is_empty() {
             eprint!("{text}");
         }
-        let outcome = failback
-            .run(&Interrupts::listen_with_hangup()?.cancellation)
-            .await;
+        let cancellation = &Interrupts::listen_with_hangup()?.cancellation;
+        let outcome = Box::pin(cut_over(&mut failback, it.confirm.yes, cancellation)).await;
         let report = failback.report().await;
         let text = report.result_text(&plan, outcome.is_ok(), layout)
             + &render::failback::tables(&report, outcome.is_ok(), layout);
+        self.console.report(&report, &text);
+        outcome.map_err(|error| self.with_commands(error))?;
+        let outcome = Box::pin(failback.mirror_again(cancellation)).await;
+        let report = failback.report().await;
+        let text = match outcome {
+            Ok(()) => report.standby_text(layout),
+            Err(_) => NOT_MIRRORED.to_owned(),
+        };
         self.console.report(&report, &text);
         Ok(outcome?)
     }
@@ -212,8 +272,8 @@ impl Session<'_> {
         }
         let names = topics.join(", ");
         let plan = format!(
-            "Release these topics from their failback: {names}\nA running failback stops, and \
-             their tombstones expire after delete.retention.ms.\n"
+            "Release these topics from their failback: {names}\nA running failback stops, they \
+             accept writes, and their tombstones expire after delete.retention.ms.\n"
         );
         if self.console.approve(&arguments.confirm, &fields, &plan)? {
             self.admin.release_failback(mirror, &topics).await?;

@@ -212,6 +212,9 @@ impl Session<'_> {
         let cluster = it.to_bootstrap_server.as_deref().map(client).transpose()?;
         let mut plan = None;
         if let Some(topic) = &it.to_topic {
+            if it.saved.id.is_empty() {
+                self.leave_out_earlier_failovers(&mut list).await?;
+            }
             let selection = it.saved.topics.resolve()?;
             self.step(check_export_target(&self.admin, &list, &selection, topic))
                 .await?;
@@ -254,8 +257,23 @@ impl Session<'_> {
             let resent = count(report.resent, "record");
             text += &format!("Skipped {resent} that producers have resent to this cluster\n");
         }
+        if report.already_produced > 0 {
+            let records = count(report.already_produced, "record");
+            text += &format!("Skipped {records} that an earlier export has produced\n");
+        }
         console.report(report, &text);
         Ok(list.outcome()?)
+    }
+
+    async fn leave_out_earlier_failovers(&self, list: &mut Truncations) -> Result<(), CliError> {
+        if let files @ 1.. = self.step(self.admin.drop_earlier_failovers(list)).await? {
+            self.admin.events().warn(format!(
+                "The export leaves out {} of earlier failovers. To produce such a file, name it \
+                 with --id",
+                count(files, "salvaged file")
+            ));
+        }
+        Ok(())
     }
 
     async fn delete_truncated(&self, it: &TruncatedDelete) -> Result<(), CliError> {

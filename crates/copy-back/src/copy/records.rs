@@ -265,7 +265,11 @@ pub(crate) async fn largest_timestamp(
     Ok(largest_ms)
 }
 
-async fn search_by_time(brokers: &Brokers, key: &Key, time_ms: i64) -> Result<Option<(i64, i64)>> {
+pub(crate) async fn search_by_time(
+    brokers: &Brokers,
+    key: &Key,
+    time_ms: i64,
+) -> Result<Option<(i64, i64)>> {
     let broker = brokers.cluster.broker(brokers.leader(key)?).await?;
     let keys = std::slice::from_ref(key);
     let mut found = broker.search_by_time(keys, time_ms).await?;

@@ -1,14 +1,13 @@
 //! Produces exported records to a topic in order, one batch at a time, with acks=all.
 //!
 //! 1. Find the leaders of the topic, which must exist and must not be compacted.
-//! 2. Collect records of one truncation into a batch.
-//! 3. Stop if the batch could fill a disk of the target, or exceed its size limit (`room.rs`).
-//! 4. Send the batch until it is acknowledged, and continue with step 2.
+//! 2. Read the saved records once, and find those that the topic lacks (`replayed.rs`).
+//! 3. Collect such records of one truncation into a batch.
+//! 4. Stop if the batch could fill a disk of the target, or exceed its size limit (`room.rs`).
+//! 5. Send the batch with one sequence number until it is acknowledged, and continue with step 3.
 //!
-//! No progress is stored, and the producer is not idempotent. A kill leaves the first records in
-//! the topic, and the next export produces all records again. A batch whose response is lost is
-//! also sent again. Each record therefore carries its origin in a header, by which a consumer can
-//! drop duplicates.
+//! No progress is stored. A kill leaves the first records in the topic, and the next export
+//! produces the others.
 //!
 //! Guards M-44.
 
@@ -22,14 +21,15 @@ use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
 use tarn_types::NodeId;
-use tarn_wire::{ErrorCode, Str};
+use tarn_wire::{ErrorCode, Str, Uuid};
 
+use super::replayed::{ORIGIN_HEADER, Unreplayed};
 use super::room::Room;
 use crate::copy::addition::Addition;
 use crate::copy::disks::DiskGuard;
 
-/// The header with `TOPIC:PARTITION:OFFSET:LEADER-EPOCH` of the truncated record.
-const ORIGIN_HEADER: &str = "tarn.cut.origin";
+/// The upper half of the producer IDs of a replay: "tarp" in ASCII.
+const PRODUCER_MARK: i64 = 0x7461_7270;
 /// A batch of several records ends before it is larger than about this.
 const BATCH_BYTES: usize = 256 << 10;
 /// How long one batch of an export is tried.
@@ -45,10 +45,24 @@ pub(super) struct Producer {
     batch: BatchBuilder,
     disks: DiskGuard,
     room: Room,
+    id: i64,
+    /// The next sequence number of each partition.
+    sequences: BTreeMap<i32, i32>,
+    pub(super) pass: Pass,
+    pub(super) unreplayed: Unreplayed,
     /// Records that were acknowledged.
     pub(super) produced: usize,
-    /// If it is set, nothing is sent. It gets the size of the batches for each partition instead.
-    pub(super) measured: Option<BTreeMap<i32, Addition>>,
+    /// Records that the topic had already.
+    pub(super) present: usize,
+}
+
+/// What a [`Producer`] does with the records that it gets.
+pub(super) enum Pass {
+    /// It notes their origins.
+    Survey,
+    /// It builds the batches, and notes their size for each partition.
+    Measure(BTreeMap<i32, Addition>),
+    Send,
 }
 
 impl Producer {
@@ -68,9 +82,19 @@ impl Producer {
             batch: BatchBuilder::new(),
             disks,
             room,
+            id: (PRODUCER_MARK << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0)),
+            sequences: BTreeMap::new(),
+            pass: Pass::Survey,
+            unreplayed: Unreplayed::default(),
             produced: 0,
-            measured: None,
+            present: 0,
         })
+    }
+
+    /// Ends the survey with a search of the topic, which needs READ on it.
+    pub(super) async fn end_survey(&mut self, next: Pass) -> Result<(), AdminError> {
+        self.pass = next;
+        self.unreplayed.search(&self.room.target).await
     }
 
     /// [`Producer::flush`] must follow the last record of a truncation.
@@ -85,9 +109,19 @@ impl Producer {
             "{topic}:{partition}:{}:{}",
             record.offset, header.leader_epoch
         );
+        let origin = Bytes::from(origin);
+        let key = (self.topic.clone(), partition % self.partitions);
+        if matches!(self.pass, Pass::Survey) {
+            self.unreplayed.add(key, origin, record.timestamp);
+            return Ok(());
+        }
+        if !self.unreplayed.contains(&key, &origin) {
+            self.present += 1;
+            return Ok(());
+        }
         record.headers.push(Header {
             key: ORIGIN_HEADER.into(),
-            value: Some(origin.into()),
+            value: Some(origin),
         });
         let values = record.headers.iter().map(|it| &it.value);
         let parts = values.chain([&record.key, &record.value]).flatten();
@@ -98,7 +132,10 @@ impl Producer {
             // A large record may fit its topic only when it is compressed.
             let compression = header.compression().map_err(AdminError::failed)?;
             let codec = self.room.limits.stored_codec.unwrap_or(compression);
-            self.batch = BatchBuilder::new().compression(codec);
+            let sequence = self.sequences.get(&key.1).copied().unwrap_or(0);
+            self.batch = BatchBuilder::new()
+                .compression(codec)
+                .producer(self.id, 0, sequence);
         }
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         self.batch
@@ -113,7 +150,7 @@ impl Producer {
         let batch = std::mem::replace(&mut self.batch, BatchBuilder::new());
         let index = saved.partition % self.partitions;
         let bytes = Bytes::from(batch.build().map_err(AdminError::failed)?);
-        if let Some(sizes) = &mut self.measured {
+        if let Pass::Measure(sizes) = &mut self.pass {
             let addition = sizes.entry(index).or_default();
             addition.records += batch.len() as i64;
             addition.record_bytes += bytes.len() as i64;
@@ -122,7 +159,7 @@ impl Producer {
         self.admit(index, &batch, bytes.len()).await.map_err(|error| {
             AdminError::NotReached(format!(
                 "{error}. The export has produced {}. The produced records stay, and a new export \
-                 produces them again",
+                 produces the others",
                 count(self.produced, "record")
             ))
         })?;
@@ -141,6 +178,8 @@ impl Producer {
                 self.leaders = fresh;
             }
         }
+        let sequence = self.sequences.entry(index).or_default();
+        *sequence = sequence.wrapping_add(batch.len() as i32) & i32::MAX;
         self.produced += batch.len();
         Ok(())
     }

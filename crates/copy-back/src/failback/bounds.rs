@@ -80,8 +80,8 @@ pub(crate) struct Log<'a> {
     pub(crate) first_new: i64,
     pub(crate) progress: Progress,
     pub(crate) is_compacted: bool,
-    /// The applications use Kafka, so the run does not wait for the members of a group there.
-    pub(crate) has_returned: bool,
+    /// Nothing more is copied, so the run does not wait for the members of a group on Kafka.
+    pub(crate) is_left: bool,
 }
 
 /// The most records of `only` that a group at this offset has yet to read.
@@ -93,7 +93,7 @@ fn unread(only: KafkaOnly, offset: Option<KafkaOffset>) -> i64 {
 impl Log<'_> {
     pub(crate) fn outlook(&self, reader: Reader) -> Outlook {
         let state = self.state;
-        let only = self.passable();
+        let only = self.state.lost();
         let may_advance = self.may_advance(reader);
         let is_pending = reader.on_tarn.is_some() && !reader.has_moved;
         let may_move = reader.is_translated && (may_advance || is_pending);
@@ -150,13 +150,6 @@ impl Log<'_> {
         uncounted.map_or(counted, |offset| offset.min(counted))
     }
 
-    /// The records that only Kafka has, without those that were written since the copy.
-    fn passable(&self) -> KafkaOnly {
-        let only = self.state.kafka_only;
-        let to = self.state.returned_at.map_or(only.to, |at| at.min(only.to));
-        KafkaOnly { to, ..only }
-    }
-
     /// The offset on Kafka beyond which the run does not move the group.
     fn held_at(&self, reader: Reader) -> Option<KafkaOffset> {
         let position = reader.on_kafka.unwrap_or_default();
@@ -204,7 +197,7 @@ impl Log<'_> {
             && (has_read_new || is_running)
             && self
                 .spanning
-                .passes(only, reader.on_kafka, self.passable().to)
+                .passes(only, reader.on_kafka, self.state.lost().to)
     }
 
     /// The records that only Kafka has, and that the group has read or will read.
@@ -239,7 +232,7 @@ impl Log<'_> {
         let state = self.state;
         let end = self.may_advance(reader).then_some(self.on_tarn.end);
         let read_to = reader.on_tarn.max(end).unwrap_or(0);
-        if !reader.is_translated || (self.has_returned && reader.runs_on_kafka) {
+        if !reader.is_translated || (self.is_left && reader.runs_on_kafka) {
             let stays_at = reader.on_kafka.map_or(0, KafkaOffset::get);
             return self.used(stays_at.min(state.start)..read_to);
         }

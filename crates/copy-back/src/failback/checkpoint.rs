@@ -165,6 +165,18 @@ impl Checkpoint {
         (first < self.kafka_only.to).then_some(first)
     }
 
+    /// The records that only Kafka has, without those that were written since the copy.
+    pub(crate) fn lost(&self) -> KafkaOnly {
+        let only = self.kafka_only;
+        let to = self.returned_at.map_or(only.to, |at| at.min(only.to));
+        let records = only.records.min(to.since(only.from)).max(0);
+        KafkaOnly {
+            records,
+            to,
+            ..only
+        }
+    }
+
     /// The furthest position that the checkpoint mentions.
     pub(crate) fn furthest(&self) -> Position {
         self.intent.map_or(self.next, |it| it.end)

@@ -1,8 +1,8 @@
 //! What rejects the plan of a failback, or stops its run before a harmful write. Changes nothing.
 
+pub(crate) mod choices;
 pub(crate) mod displacement;
 pub(crate) mod limits;
-pub(crate) mod newer_values;
 pub(crate) mod permissions;
 pub(crate) mod recheck;
 pub(crate) mod size_guard;

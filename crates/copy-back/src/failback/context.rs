@@ -1,10 +1,12 @@
 //! What the plan and the steps of a failback share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use tarn_admin::brokers::{Brokers, Key, Result};
+use tarn_admin::failback_choices::OpenChoice;
 use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::{Admin, MirrorRow, PartitionRow};
 use tarn_client::PartitionEnd;
@@ -28,6 +30,8 @@ pub struct Failback<'a> {
     pub(crate) leftover: Option<Leftover>,
     /// `None` if no topic has failed over.
     pub(crate) copy: Option<Transfer>,
+    /// When the run has begun.
+    pub(crate) began: Instant,
 }
 
 /// What the plan and all phases of a failback share.
@@ -40,9 +44,21 @@ pub(crate) struct Context<'a> {
     /// Everything but the partitions and the tables.
     pub(crate) report: FailbackReport,
     pub(crate) planned_ends: Option<PlannedEnds>,
+    /// The choices about new topics, configs and ACLs that no option decides.
+    pub(crate) open_differences: Vec<OpenChoice>,
+    /// The topics that wait for a failback, and that this one does not copy.
+    pub(crate) left_topics: Vec<String>,
 }
 
 impl Context<'_> {
+    /// Whether the run ends by mirroring the topic again.
+    pub(crate) fn can_mirror(&self, topic: &str) -> bool {
+        let lists = [&self.report.rebuilt, &self.report.excluded];
+        !lists
+            .iter()
+            .any(|list| list.binary_search_by(|it| it.as_str().cmp(topic)).is_ok())
+    }
+
     pub(crate) async fn mirror_config(&self) -> Result<MirrorConfig> {
         let config = || self.admin.mirror_config(&self.mirror.mirror);
         Ok(MirrorConfig::new(self.tarn.retrying(config).await?))
@@ -73,9 +89,13 @@ pub(crate) struct Transfer {
     pub(crate) acls: AclDifferences,
     /// When the survey had read Kafka's logs to their ends.
     pub(crate) surveyed_at: Instant,
+    /// Whether `mirror.failover.offset.gap` is above 0.
+    pub(crate) has_offset_gap: bool,
+    /// The topics whose lost records are known to be replayed.
+    pub(crate) replayed: Mutex<BTreeSet<String>>,
 }
 
-/// The ends of Tarn's logs before the survey. If they stay, the survey counts as quiet time.
+/// The ends of Tarn's logs at an earlier step. If they stay, the time since then counts as quiet.
 pub(crate) struct PlannedEnds {
     pub(crate) keys: Vec<Key>,
     pub(crate) ends: Vec<PartitionEnd>,

@@ -1,11 +1,12 @@
 //! The options of a failback.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tarn_admin::failback_marks::{MAX_PADDING_DEFAULT, StoredOption};
+use tarn_admin::failback_marks::StoredOption;
 use tarn_security::ClientSecurity;
 
-/// How a failback runs.
+/// How a failback runs. An option that is `None` rejects a plan that depends on it.
 #[derive(Debug, Clone)]
 pub struct FailbackOptions {
     /// Kafka's bootstrap servers, if they are not the mirror's.
@@ -20,16 +21,16 @@ pub struct FailbackOptions {
     pub deadline: Option<Duration>,
     /// How long a failing request is retried.
     pub retry_limit: Duration,
-    /// Whether to mirror the topics again, which truncates them on Tarn.
-    pub resume_mirroring: bool,
-    /// Whether to make Kafka's compacted topics equal to Tarn's, key by key.
-    pub reconcile_tables: bool,
+    /// The topics in which groups may skip the records that only Kafka has.
+    pub skip_lost: BTreeSet<String>,
+    /// Whether a compacted topic with two histories keeps Tarn's table, or else Kafka's.
+    pub reconcile_tables: Option<bool>,
     /// Whether to copy the selected topics that are in no mirror.
-    pub copy_new_topics: bool,
+    pub copy_new_topics: Option<bool>,
     /// Whether to set Tarn's topic configs on Kafka.
-    pub copy_configs: bool,
+    pub copy_configs: Option<bool>,
     /// Whether to make the applications' ACLs on Kafka equal to Tarn's.
-    pub copy_acls: bool,
+    pub copy_acls: Option<bool>,
     /// Whether to go on although Kafka's retention or compaction can remove needed records.
     pub accept_removal: bool,
     /// The size up to which batches are merged, if not derived from Kafka's limits and quotas.
@@ -50,15 +51,15 @@ impl Default for FailbackOptions {
             quiet_period: Duration::from_secs(5),
             deadline: None,
             retry_limit: Duration::from_secs(60),
-            resume_mirroring: false,
-            reconcile_tables: false,
-            copy_new_topics: false,
-            copy_configs: false,
-            copy_acls: false,
+            skip_lost: BTreeSet::new(),
+            reconcile_tables: None,
+            copy_new_topics: None,
+            copy_configs: None,
+            copy_acls: None,
             accept_removal: false,
             max_batch_bytes: None,
             keep_offsets: None,
-            max_padding: MAX_PADDING_DEFAULT,
+            max_padding: 10_000_000,
         }
     }
 }
@@ -70,14 +71,26 @@ impl FailbackOptions {
         given.fold(0, |bits, option| bits | option as i16)
     }
 
-    fn has(&self, option: StoredOption) -> bool {
+    pub(crate) fn reconciles(&self) -> bool {
+        self.has(StoredOption::ReconcileTables)
+    }
+
+    pub(crate) fn copies_configs(&self) -> bool {
+        self.has(StoredOption::CopyConfigs)
+    }
+
+    pub(crate) fn has(&self, option: StoredOption) -> bool {
         match option {
-            StoredOption::ReconcileTables => self.reconcile_tables,
-            StoredOption::CopyNewTopics => self.copy_new_topics,
-            StoredOption::CopyConfigs => self.copy_configs,
-            StoredOption::CopyAcls => self.copy_acls,
+            StoredOption::ReconcileTables => self.reconcile_tables == Some(true),
+            StoredOption::KeepTables => self.reconcile_tables == Some(false),
+            StoredOption::CopyNewTopics => self.copy_new_topics == Some(true),
+            StoredOption::LeaveNewTopics => self.copy_new_topics == Some(false),
+            StoredOption::CopyConfigs => self.copy_configs == Some(true),
+            StoredOption::KeepConfigs => self.copy_configs == Some(false),
+            StoredOption::CopyAcls => self.copy_acls == Some(true),
+            StoredOption::KeepAcls => self.copy_acls == Some(false),
+            StoredOption::ChangeOffsets => self.keep_offsets == Some(false),
             StoredOption::AcceptRemoval => self.accept_removal,
-            StoredOption::ResumeMirroring => self.resume_mirroring,
             StoredOption::OtherAddress => self.bootstrap.is_some(),
         }
     }

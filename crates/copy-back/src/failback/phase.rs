@@ -12,8 +12,9 @@ pub(crate) enum RunPhase {
     #[default]
     PrepareTopics,
     Copy,
+    CutOver,
     CompareTables,
-    /// If Tarn has new records afterwards, the run returns to [`RunPhase::Copy`].
+    /// If a transaction has ended on Tarn meanwhile, the run returns to [`RunPhase::Copy`].
     TranslateGroups,
     /// Copies the ACLs, and records on Tarn that the failback has finished.
     Finish,
@@ -71,6 +72,7 @@ impl fmt::Display for Activity {
         f.write_str(match *self.phase.lock() {
             RunPhase::PrepareTopics => "the topics on Kafka",
             RunPhase::Copy => "the copy",
+            RunPhase::CutOver => "the cutover",
             RunPhase::CompareTables => "the comparison of the compacted topics",
             RunPhase::TranslateGroups => "the translation of group offsets",
             RunPhase::Finish => "the ACLs on Kafka",

@@ -11,11 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use tarn_admin::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Result, Retry, label};
+use tarn_admin::failback_marks::StoredOption;
 use tarn_admin::failback_state::checkpoint_group;
 use tarn_admin::{Admin, AdminError, PartitionRow, Topics, some_of};
 use tarn_client::{Cluster, text_cut};
-use tarn_metadata::failback::FailbackPhase;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::exclusions::Exclusions;
 use tarn_mirror_model::remedy::{Command, Subcommand};
@@ -27,8 +29,8 @@ use crate::copy::groups::Groups;
 use crate::copy::target::{self, Comparison, Topic};
 use crate::copy::{configs, definitions};
 use crate::failback::checkpoint::Checkpoint;
-use crate::failback::checks::limits;
 use crate::failback::checks::permissions::PermissionCheck;
+use crate::failback::checks::{choices, limits};
 use crate::failback::context::{Context, Failback, Leftover, PlannedEnds, Transfer, checkpoints};
 use crate::failback::options::FailbackOptions;
 use crate::failback::padding::keeping;
@@ -36,12 +38,10 @@ use crate::failback::padding::markers::check_markers_allowed;
 use crate::failback::report::rows::{FailbackReport, PaddingPlan};
 use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::Lanes;
-use crate::failback::run::partition::{OtherWriter, Partition};
+use crate::failback::run::partition::{Course, OtherWriter, Partition};
 use crate::failback::run::tables;
 use crate::failback::survey::partitions::{self, Known};
-use crate::failback::survey::returned::Returns;
 use crate::failback::survey::state;
-use crate::failback::survey::supersession;
 
 /// Compares the topics that have failed over with Kafka. Changes nothing.
 pub async fn plan<'a>(
@@ -79,21 +79,24 @@ pub async fn plan<'a>(
         tarn,
         fence: Arc::new(fence),
         report,
+        open_differences: Vec::new(),
+        left_topics: Vec::new(),
     };
     let mut copy = None;
     if !context.report.topics.is_empty() || has_new_topics {
         let kafka = context.plan_topics(topics).await?;
+        context.check_skipped_topics()?;
         if !context.report.topics.is_empty() {
-            copy = Some(context.plan_copy(kafka).await?);
-            if context.options.resume_mirroring {
-                let check = context
-                    .fence
-                    .check_resumption(&context.tarn, &context.report.topics);
-                Box::pin(check).await?;
-            }
+            let changed = [context.report.topics.as_slice(), &context.left_topics].concat();
+            Box::pin(context.fence.check_steps(&context.tarn, &changed)).await?;
+            copy = Some(Box::pin(context.plan_copy(kafka)).await?);
+        } else if !context.open_differences.is_empty() {
+            return Err(AdminError::OpenChoices(context.open_differences));
         }
     }
     if let Some(copy) = &copy {
+        let is_cut_over = |topic: &Str| context.fence.is_cut_over(topic);
+        context.report.cut_over = copy.topics.iter().all(is_cut_over);
         context.forecast_resumption(copy).await;
         Box::pin(context.announce(copy)).await;
     }
@@ -101,6 +104,7 @@ pub async fn plan<'a>(
         context,
         leftover,
         copy,
+        began: Instant::now(),
     })
 }
 
@@ -139,7 +143,10 @@ async fn select(
     fence: &Fence,
     options: &FailbackOptions,
 ) -> Result<(Vec<PartitionRow>, bool)> {
-    if !options.copy_new_topics {
+    let is_named = matches!(topics, Topics::Names(_));
+    let is_new = |name: &String| fence.unmirrored_topics().any(|it| it == name);
+    let names_new_topic = is_named && topics.entries().iter().any(is_new);
+    if !options.has(StoredOption::CopyNewTopics) && !names_new_topic {
         return Ok((admin.partitions_of(mirror, topics).await?, false));
     }
     let mut rows = admin.describe(Some(mirror)).await?.rows;
@@ -181,6 +188,22 @@ impl Context<'_> {
         members
     }
 
+    /// A misspelled topic must not look like a decision.
+    fn check_skipped_topics(&self) -> Result<()> {
+        let selected = [
+            &self.report.topics,
+            &self.report.resuming,
+            &self.report.unchanged,
+        ];
+        let mut skipped = self.options.skip_lost.iter();
+        match skipped.find(|topic| !selected.iter().any(|list| list.contains(topic))) {
+            Some(topic) => Err(AdminError::InvalidArgument(format!(
+                "--skip-lost names {topic}, which is not a topic of this failback"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Connects to Kafka, and adds the topics that were created on Tarn.
     async fn plan_topics(&mut self, selection: &Topics) -> Result<Brokers> {
         let (target, security) = (&self.report.target, &self.options.security);
@@ -206,9 +229,13 @@ impl Context<'_> {
         let config = self.mirror_config().await?;
         let comparison = self.comparison(&kafka, &config).await?;
         let known = self.compare(&kafka, &comparison).await?;
+        let excluded = config.failover_patterns().map_err(AdminError::failed)?;
         for (name, topic) in &known.topics {
             let list = |is_listed: bool| is_listed.then(|| name.to_string());
             self.report.rebuilt.extend(list(topic.is_new));
+            self.report
+                .excluded
+                .extend(list(!topic.is_new && excluded.matches(name)));
             self.report.created.extend(list(topic.lacks_partitions()));
             if !topic.rules.keeps_timestamps {
                 self.admin.events().warn(format!(
@@ -220,18 +247,9 @@ impl Context<'_> {
         self.check_preconditions().await?;
         self.plan_configs(&kafka, &known).await?;
         let acls = self.plan_acls(&kafka, &config).await?;
-        let (lanes, mut absent) = self.survey(&kafka, &known).await?;
-        let surveyed_at = Instant::now();
-        self.check_offsets_can_be_kept(&kafka, &known, &lanes)
-            .await?;
-        self.report.padding = self.plan_padding(&kafka, &lanes, &mut absent).await?;
-        // A run that sets configs checks the removal once Kafka shows their effective values.
-        let has_settable_configs = known.topics.values().any(Topic::has_settable_configs);
-        if !(self.options.copy_configs && has_settable_configs) {
-            self.check_removal(&lanes, &absent, &known).await?;
-        }
+        let (lanes, absent) = self.survey(&kafka, &known, &comparison).await?;
         let topics = Vec::from_iter(self.report.topics.iter().map(Str::from));
-        let copy = Transfer {
+        let mut copy = Transfer {
             groups: Groups::new(&config, topics.clone())?,
             kafka,
             topics,
@@ -240,8 +258,18 @@ impl Context<'_> {
             lanes,
             absent,
             acls,
-            surveyed_at,
+            surveyed_at: Instant::now(),
+            has_offset_gap: config.offset_gap() > 0,
+            replayed: Mutex::default(),
         };
+        choices::check(self, &copy).await?;
+        self.check_offsets_can_be_kept(&copy).await?;
+        self.report.padding = self.plan_padding(&mut copy).await?;
+        // A run that sets configs checks the removal once Kafka shows their effective values.
+        let has_settable_configs = copy.known.topics.values().any(Topic::has_settable_configs);
+        if !(self.options.copies_configs() && has_settable_configs) {
+            self.check_removal(&copy).await?;
+        }
         self.check_kafka_accepts(&copy).await?;
         self.report.weaker_topics = target::weaker_topics(&copy.known.topics);
         self.report.limits = limits::plan(self, &copy).await?;
@@ -332,31 +360,24 @@ impl Context<'_> {
             fenced.extend(self.tarn.retrying(list).await?);
         }
         fenced.retain(|it| !report.rebuilt.contains(it));
-        let resumes = self.options.resume_mirroring;
-        Err(AdminError::Precondition(if !fenced.is_empty() {
-            let unfence = Command::mirror(Subcommand::Unfence, mirror).on_topics(fenced);
-            format!(
-                "Kafka denies writes to topics that a failover or a promote has fenced. Make sure \
-                 that their old producers are stopped, and run: {}",
-                unfence.full_line()
-            )
-        } else if resumes && !report.rebuilt.is_empty() {
-            format!(
-                "Mirroring cannot resume, because these are new topics on Kafka: {}. Run the \
-                 command without --resume-mirroring; it prints the steps that mirror them again",
-                report.rebuilt.join(", ")
-            )
-        } else {
+        if fenced.is_empty() {
             return Ok(());
-        }))
+        }
+        let unfence = Command::mirror(Subcommand::Unfence, mirror).on_topics(fenced);
+        Err(AdminError::Precondition(format!(
+            "Kafka denies writes to topics that a failover or a promote has fenced. Make sure that \
+             their old producers are stopped, and run: {}",
+            unfence.full_line()
+        )))
     }
 
-    async fn check_offsets_can_be_kept(
-        &self,
-        kafka: &Brokers,
-        known: &Known,
-        lanes: &Lanes,
-    ) -> Result<()> {
+    async fn check_offsets_can_be_kept(&self, copy: &Transfer) -> Result<()> {
+        let Transfer {
+            kafka,
+            known,
+            lanes,
+            ..
+        } = copy;
         let mut topics = Vec::from_iter(known.topics.keys());
         topics.retain(|topic| self.fence.keeps_offsets(topic));
         if topics.is_empty() {
@@ -372,18 +393,13 @@ impl Context<'_> {
         check_markers_allowed(kafka, topics[0]).await
     }
 
-    async fn plan_padding(
-        &self,
-        kafka: &Brokers,
-        lanes: &Lanes,
-        absent: &mut [Partition],
-    ) -> Result<Option<PaddingPlan>> {
+    async fn plan_padding(&self, copy: &mut Transfer) -> Result<Option<PaddingPlan>> {
         let mut topics = self.report.topics.iter();
         if !topics.any(|topic| self.fence.keeps_offsets(topic)) {
             return Ok(None);
         }
         let limit = self.options.max_padding;
-        match keeping::plan(lanes, absent, (&self.tarn, kafka)).await? {
+        match keeping::plan(&copy.lanes, &mut copy.absent, (&self.tarn, &copy.kafka)).await? {
             plan if plan.markers > limit => Err(AdminError::Precondition(format!(
                 "{} That exceeds --max-padding {limit}. Raise it, select fewer topics, or use \
                  --keep-offsets=false",
@@ -393,25 +409,30 @@ impl Context<'_> {
         }
     }
 
-    async fn check_removal(
-        &self,
-        lanes: &Lanes,
-        absent: &[Partition],
-        known: &Arc<Known>,
-    ) -> Result<()> {
+    async fn check_removal(&self, copy: &Transfer) -> Result<()> {
+        let Transfer {
+            lanes,
+            absent,
+            known,
+            ..
+        } = copy;
         if self.options.accept_removal {
             return Ok(());
         }
-        let resumes = self.options.resume_mirroring;
-        state::check_removal(lanes, known, resumes).await?;
+        state::check_removal(lanes, known).await?;
         // Without a definition, a missing topic is created with configs that keep its records.
         let mut added = Vec::from_iter(absent);
         added.retain(|partition| !known.topics[&partition.key.0].is_created_without_definition());
-        state::check_partitions(added, &self.tarn, known, resumes).await
+        state::check_partitions(added, &self.tarn, known).await
     }
 
     /// Returns the partitions that Kafka has, with their progress, and the others.
-    async fn survey(&self, kafka: &Brokers, known: &Arc<Known>) -> Result<(Lanes, Vec<Partition>)> {
+    async fn survey(
+        &self,
+        kafka: &Brokers,
+        known: &Arc<Known>,
+        comparison: &Comparison,
+    ) -> Result<(Lanes, Vec<Partition>)> {
         let all = partitions::partitions(
             (&self.tarn, kafka),
             known,
@@ -420,24 +441,26 @@ impl Context<'_> {
         )
         .await?;
         let exists = |it: &Partition| it.key.1 < known.topics[&it.key.0].kafka_partitions;
-        let (present, absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
+        let (present, mut absent): (Vec<_>, Vec<_>) = all.into_iter().partition(exists);
         let group = checkpoint_group(&self.mirror.mirror);
         let lanes = Lanes::by_leader(present, &self.tarn, kafka, &group, &self.fence);
         let restore = lanes.each(|mut lane| {
             let known = known.clone();
             async move { partitions::restore(&mut lane, &known).await }
         });
-        let is_incomplete = restore.await?.contains(&false) || !absent.is_empty();
-        if self.options.resume_mirroring {
-            let returns = Returns {
-                context: self,
-                kafka,
-                lanes: &lanes,
-            };
-            returns.survey(known).await?;
-        }
+        let mut incomplete = BTreeSet::from_iter(restore.await?.into_iter().flatten());
+        incomplete.extend(absent.iter().map(|partition| partition.key.0.clone()));
+        let keeps_tables = self.options.has(StoredOption::KeepTables);
+        let leave_returned = lanes.map(|it| {
+            let is_kept = keeps_tables && it.rules.is_table && !known.topics[&it.key.0].is_new;
+            let has_returned = it.phase == FailbackPhase::Finished && it.cutover == Cutover::Done;
+            if has_returned && (is_kept || !incomplete.contains(&it.key.0)) {
+                it.leave(Course::Returned);
+            }
+        });
+        leave_returned.await;
         // After a complete copy, applications may be running on Kafka. Their records do not matter.
-        if is_incomplete {
+        if !incomplete.is_empty() {
             let read = lanes.each(|mut lane| async move { lane.read_new().await });
             read.await?;
         }
@@ -445,16 +468,23 @@ impl Context<'_> {
             let writer = it
                 .other_writer
                 .take_if(|it| matches!(it, OtherWriter::Appended(_)));
+            let is_appended =
+                comparison.is_same_cluster && comparison.new_topics.contains(&it.key.0);
             let is_unrelated = known.topics[&it.key.0].is_new
+                && !is_appended
                 && it.state.copy.is_none()
                 && it.state.returned_at.is_none();
-            let phase = self.fence.candidate(&it.key.0).phase;
-            partitions::infer_return(&mut it.state, phase);
+            partitions::infer_return(&mut it.state, it.phase);
             match writer.is_some() && is_unrelated {
                 true => Err(AdminError::Precondition(format!(
-                    "{} on Kafka has records, but is not the topic that was mirrored. Check the \
-                     address. A failback does not write to such a topic",
-                    label(&it.key)
+                    "{} on Kafka has records, but is not the topic that was mirrored. {}A \
+                     failback does not write to such a topic",
+                    label(&it.key),
+                    if comparison.is_same_cluster {
+                        ""
+                    } else {
+                        "Check the address. "
+                    }
                 ))),
                 false => it.check_only_writer(),
             }
@@ -464,16 +494,19 @@ impl Context<'_> {
                 return Err(explain_open_transaction(error, kafka, &key).await);
             }
         }
-        let reconciles = self.options.reconcile_tables;
+        let reconciles = self.options.reconciles();
         let compare =
             lanes.each(|mut lane| async move { tables::survey(&mut lane, reconciles).await });
         compare.await?;
+        if keeps_tables {
+            tables::keep_kafkas(&lanes, &mut absent, known).await;
+        }
         Ok((lanes, absent))
     }
 
     /// Creates what Kafka lacks and sets its configs. If that changes anything, surveys again.
     pub(crate) async fn prepare_topics(&mut self, copy: &mut Transfer) -> Result<()> {
-        let copies_configs = self.options.copy_configs;
+        let copies_configs = self.options.copies_configs();
         let is_pending = |topic: &Topic| {
             topic.lacks_partitions() || (copies_configs && topic.has_settable_configs())
         };
@@ -496,16 +529,13 @@ impl Context<'_> {
                 let error = format!("Kafka does not show the changes to topic {name}");
                 retry.after(AdminError::Retriable(error)).await?;
             };
-            let (lanes, mut absent) = self.survey(&copy.kafka, &known).await?;
-            self.report.padding = self.plan_padding(&copy.kafka, &lanes, &mut absent).await?;
-            supersession::carry_over(&copy.lanes, &lanes).await;
+            (copy.lanes, copy.absent) = self.survey(&copy.kafka, &known, &copy.comparison).await?;
             copy.known = known;
-            copy.lanes = lanes;
-            copy.absent = absent;
             copy.surveyed_at = Instant::now();
+            choices::check(self, copy).await?;
+            self.report.padding = self.plan_padding(copy).await?;
         }
-        self.check_removal(&copy.lanes, &copy.absent, &copy.known)
-            .await
+        self.check_removal(copy).await
     }
 }
 

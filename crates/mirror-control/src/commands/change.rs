@@ -12,7 +12,7 @@ use tarn_wire::{Str, Uuid};
 
 use super::definition::{config_record, merged};
 use super::standby::Move;
-use super::{Decision, TopicResult, members, new_topics, omissions};
+use super::{Decision, TopicResult, failback, members, new_topics, omissions};
 use crate::error::MirrorError;
 
 /// What a request does to the topics that it names.
@@ -156,6 +156,12 @@ pub fn change_topics(image: &Image, request: &ChangeTopics) -> Result<Decision, 
     }
     let is_automatic = request.origin == Move::Automatic;
     omissions::carry_over(image, &request.mirror, &mut decision.records, is_automatic)?;
+    let accepted = decision.topics.iter().filter(|it| it.error.is_none());
+    let accepted = BTreeSet::from_iter(accepted.map(|it| &it.name));
+    if request.change == Change::Remove && !is_automatic && !accepted.is_empty() {
+        let reverted = failback::revert_cutovers(image, &request.mirror, &accepted);
+        decision.records.extend(reverted);
+    }
     if request.change == Change::Remove && !decision.records.is_empty() {
         decision
             .records

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::failback::{FailbackPhase, FailbackState};
+use tarn_metadata::failback::{CUTOVER_FORMAT, Cutover, FailbackPhase, FailbackState};
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_types::topics::is_internal;
 use tarn_wire::{Str, Uuid};
 
-use super::{consent, fence, members};
+use super::{consent, fence, members, omissions};
 use crate::error::MirrorError;
 
 /// One request of a failback.
@@ -32,9 +32,7 @@ pub struct FailbackStep {
     pub options: i16,
     /// Of a finish: see [`FailbackState::differences`].
     pub differences: i16,
-    /// Whether the caller has ALTER on the mirror. Any other can copy, but changes no state on
-    /// which the brokers act.
-    pub may_alter: bool,
+
     /// The time of the request.
     pub now_ms: i64,
 }
@@ -45,25 +43,33 @@ impl FailbackStep {
         if !members::mirror_exists(image, &self.mirror) {
             return Err(MirrorError::UnknownMirror(self.mirror.to_string()));
         }
+        if self.action == FailbackAction::CutOver && !image.allows_format(CUTOVER_FORMAT) {
+            let reason = format!("a cutover needs format level {CUTOVER_FORMAT}");
+            return Err(MirrorError::InvalidStates(reason));
+        }
         let mut records = Vec::new();
         for topic in &self.topics {
             self.check_failed_over(image, topic)?;
-            if self.action == FailbackAction::Begin && self.may_alter {
+            if self.action == FailbackAction::Begin {
                 records.extend(fence::cancel(image, &self.mirror, topic));
             }
             // The run that has given a consent is fenced now.
-            if matches!(self.action, FailbackAction::Begin | FailbackAction::Release)
-                && self.may_alter
-            {
+            if matches!(self.action, FailbackAction::Begin | FailbackAction::Release) {
                 records.extend(consent::removal(image, &self.mirror, topic));
             }
             let stored = FailbackState::of(image, &self.mirror, topic);
             let mut next = self.next_state(topic, stored)?;
-            if self.may_alter {
-                self.note_for_advice(&mut next);
-                self.note_progress(&mut next);
-            }
-            if next.phase != stored.phase {
+            // No mirror takes an excluded topic back, so its return ends with the release.
+            if self.action == FailbackAction::Release
+                && next.phase == FailbackPhase::Finished
+                && image.membership(topic).is_some()
+                && omissions::is_matched(image, &self.mirror, topic)
+            {
+                next = FailbackState {
+                    is_released: true,
+                    ..FailbackState::default()
+                };
+            } else if next.phase != stored.phase {
                 next.since_ms = self.now_ms;
             }
             if next != stored {
@@ -92,16 +98,13 @@ impl FailbackStep {
         let mut next = stored;
         match self.action {
             FailbackAction::Begin => {
-                if self.may_alter {
-                    if stored.phase == FailbackPhase::NotBegun {
-                        // The run returns the topic even if the source had lost it.
-                        next.differences = 0;
-                    }
-                    next.phase = stored.phase.max(FailbackPhase::Begun);
-                    next.is_released = false;
-                } else if stored.run_phase() == FailbackPhase::NotBegun {
-                    next.claimed_phase = Some(FailbackPhase::Begun);
+                if stored.phase == FailbackPhase::NotBegun {
+                    // The run returns the topic even if the source had lost it.
+                    next.differences = 0;
                 }
+                next.phase = stored.phase.max(FailbackPhase::Begun);
+                next.is_released = false;
+                next.options = self.options;
                 next.run = self.run;
                 next.is_caught_up = false;
                 next.rejected_at_ms = 0;
@@ -111,8 +114,17 @@ impl FailbackStep {
             FailbackAction::Release => {
                 next.run = Uuid::ZERO;
                 next.is_released = true;
+                next.cutover = match (stored.cutover, stored.phase) {
+                    (Cutover::Done, FailbackPhase::Finished) => Cutover::NotDone,
+                    (Cutover::Done, _) => Cutover::Reverted,
+                    (other, _) => other,
+                };
             }
-            FailbackAction::Salvaged | FailbackAction::Rejected => {}
+            FailbackAction::Salvaged => next.salvaged_at_ms = self.now_ms,
+            FailbackAction::Rejected => {
+                next.rejected_at_ms = self.now_ms;
+                next.rejected_options = self.options;
+            }
             _ if stored.run != self.run || self.run.is_zero() => {
                 let reason = if stored.is_released {
                     format!("topic {topic} was released")
@@ -123,58 +135,64 @@ impl FailbackStep {
                 };
                 return Err(MirrorError::InvalidStates(reason));
             }
-            FailbackAction::Copy => self.enter(FailbackPhase::Copying, &mut next),
-            FailbackAction::Finish => self.enter(FailbackPhase::Finished, &mut next),
+            FailbackAction::Copy => enter(FailbackPhase::Copying, &mut next),
+            FailbackAction::CaughtUp => next.is_caught_up = true,
+            FailbackAction::CutOver => {
+                enter(stored.run_phase().max(FailbackPhase::Copying), &mut next);
+                next.cutover = Cutover::Done;
+            }
+            FailbackAction::Finish => {
+                enter(FailbackPhase::Finished, &mut next);
+                next.differences = self.differences;
+            }
             FailbackAction::Describe
             | FailbackAction::Confirm
-            | FailbackAction::CaughtUp
             | FailbackAction::Consent
             | FailbackAction::Record => {}
         }
         Ok(next)
     }
+}
 
-    fn note_for_advice(&self, state: &mut FailbackState) {
-        match self.action {
-            FailbackAction::Begin => state.options = self.options,
-            FailbackAction::Finish => state.differences = self.differences,
-            FailbackAction::Salvaged => state.salvaged_at_ms = self.now_ms,
-            _ => {}
-        }
-    }
+fn enter(phase: FailbackPhase, state: &mut FailbackState) {
+    state.phase = phase;
+    state.claimed_phase = None;
+}
 
-    fn note_progress(&self, state: &mut FailbackState) {
-        match self.action {
-            FailbackAction::CaughtUp => state.is_caught_up = true,
-            FailbackAction::Rejected => {
-                state.rejected_at_ms = self.now_ms;
-                state.rejected_options = self.options;
-            }
-            _ => {}
+/// The records with which an operator's failover of the `topics` reverts their cutovers. That
+/// fences their runs. No failover can name the topics that are in no mirror, so each covers them.
+pub(super) fn revert_cutovers(image: &Image, mirror: &Str, topics: &BTreeSet<&Str>) -> Vec<Record> {
+    let mut records = Vec::new();
+    for (topic, of_mirror) in FailbackState::cut_over_topics(image) {
+        let is_selected = topics.contains(&topic) || image.membership(&topic).is_none();
+        if of_mirror != *mirror || !is_selected {
+            continue;
         }
+        let stored = FailbackState::of(image, mirror, &topic);
+        let reverted = FailbackState {
+            phase: FailbackPhase::Copying,
+            cutover: Cutover::Reverted,
+            since_ms: stored.since_ms,
+            keeps_offsets: stored.keeps_offsets,
+            ..FailbackState::default()
+        };
+        records.extend(consent::removal(image, mirror, &topic));
+        records.push(reverted.to_record(image, mirror, &topic));
     }
-
-    fn enter(&self, phase: FailbackPhase, state: &mut FailbackState) {
-        if self.may_alter {
-            state.phase = phase;
-            state.claimed_phase = None;
-        } else {
-            state.claimed_phase = Some(phase);
-        }
-    }
+    records
 }
 
 #[cfg(test)]
 mod tests {
-    use FailbackAction::{Begin, Confirm, Copy, Finish, Release};
+    use FailbackAction::{Begin, Confirm, Copy, CutOver, Finish, Release};
+    use tarn_metadata::{FORMAT_VERSION, feature_records};
     use tarn_wire::messages::TopicRecord;
 
+    use super::super::change::{Change, ChangeTopics, change_topics};
     use super::super::definition::config_record;
     use super::*;
 
     const TOPIC_ID: Uuid = Uuid([9; 16]);
-    /// The run of a caller without ALTER.
-    const READER: u8 = 7;
 
     struct Cluster(Image);
 
@@ -213,7 +231,6 @@ mod tests {
                 keep_offsets: None,
                 options: 3,
                 differences: 1,
-                may_alter: run != READER,
                 now_ms: 5,
             }
         }
@@ -247,24 +264,29 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_can_run_a_failback_but_not_declare_it_finished() {
-        use FailbackPhase::{Begun, Finished, NotBegun};
-        let mut cluster = Cluster::failed_over();
-        assert!(cluster.accepts(0, Release));
-        for action in [Begin, Copy, Confirm, Finish] {
-            assert!(cluster.accepts(READER, action));
-            assert_eq!(cluster.state().phase, NotBegun);
-            assert!(cluster.state().is_released);
+    fn a_cutover_needs_its_format_and_lasts_until_a_failover_a_release_or_the_add() {
+        let cut_over = || {
+            let mut cluster = Cluster::failed_over();
+            assert!(cluster.accepts(1, Begin) && !cluster.accepts(1, CutOver));
+            cluster.apply(&feature_records(FORMAT_VERSION, CUTOVER_FORMAT));
+            assert!(!cluster.accepts(2, CutOver) && cluster.accepts(1, CutOver));
+            assert!(cluster.accepts(2, Begin) && cluster.accepts(2, Finish));
+            assert_eq!(FailbackState::cut_over_topics(&cluster.0).len(), 1);
+            cluster
+        };
+        let (mut failed_over, mut released, mut added) = (cut_over(), cut_over(), cut_over());
+        let failover = ChangeTopics {
+            topics: vec![("t".into(), Uuid::ZERO)],
+            ..ChangeTopics::new("m".into(), Change::Remove)
+        };
+        failed_over.apply(&change_topics(&failed_over.0, &failover).unwrap().records);
+        assert!(failed_over.state().is_reverted() && !failed_over.accepts(2, Confirm));
+        assert_eq!(failed_over.state().phase, FailbackPhase::Copying);
+        assert!(released.accepts(0, Release));
+        added.desire(DesiredState::Mirroring);
+        for cluster in [failed_over, released, added] {
+            assert!(FailbackState::cut_over_topics(&cluster.0).is_empty());
         }
-        assert_eq!(cluster.state().run_phase(), Finished);
-        let marks = |state: FailbackState| (state.options, state.differences);
-        assert_eq!(marks(cluster.state()), (0, 0));
-        assert!(cluster.accepts(1, Begin));
-        assert_eq!(cluster.state().phase, Begun);
-        assert!(cluster.accepts(1, Finish));
-        assert_eq!(marks(cluster.state()), (3, 1));
-        assert!(cluster.accepts(READER, Begin) && cluster.accepts(READER, Copy));
-        assert_eq!(cluster.state().phase, Finished);
     }
 
     #[test]
@@ -279,8 +301,7 @@ mod tests {
             )
         };
         let mut cluster = Cluster::failed_over();
-        assert!(cluster.accepts(READER, Rejected));
-        assert_eq!(cluster.state(), FailbackState::default());
+
         assert!(cluster.accepts(1, Begin) && !cluster.accepts(2, CaughtUp));
         assert!(cluster.accepts(1, CaughtUp) && cluster.accepts(0, Rejected));
         assert_eq!(noted(&cluster), (true, 5, 3));

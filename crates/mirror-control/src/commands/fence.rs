@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use tarn_metadata::failback::{FailbackPhase, FailbackState};
+use tarn_metadata::failback::{Cutover, FailbackPhase, FailbackState};
 use tarn_metadata::{DesiredState, Image, Record};
 use tarn_mirror_model::config::SOURCE_CLUSTER_ID;
 use tarn_mirror_model::promotion::fence::{Denial, denies_all_writes};
@@ -228,9 +228,13 @@ pub fn source_cluster_id<'a>(image: &'a Image, mirror: &str) -> Option<&'a Str> 
 
 /// What would prevent a late fence once the topic has failed over.
 pub fn preview(image: &Image, mirror: &str, topic: &Str) -> Result<(), NoFence> {
+    let failback = FailbackState::of(image, mirror, topic);
     if source_cluster_id(image, mirror).is_none() {
         Err(NoFence::UnknownSource)
-    } else if FailbackState::of(image, mirror, topic).phase != FailbackPhase::NotBegun {
+    } else if failback.phase != FailbackPhase::NotBegun
+        && failback.cutover != Cutover::Done
+        && !failback.is_reverted()
+    {
         Err(NoFence::Failback)
     } else if denies_all_writes(image, topic) {
         Err(NoFence::FencedHere)
@@ -243,6 +247,10 @@ pub fn preview(image: &Image, mirror: &str, topic: &Str) -> Result<(), NoFence> 
 pub fn check(image: &Image, mirror: &str, topic: &Str) -> Result<(), NoFence> {
     if !is_removed(image, mirror, topic) || image.topic(topic).is_none() {
         return Err(NoFence::NotFailedOver);
+    }
+    // A fence would leave neither cluster writable.
+    if FailbackState::of(image, mirror, topic).cutover == Cutover::Done {
+        return Err(NoFence::Failback);
     }
     preview(image, mirror, topic)
 }

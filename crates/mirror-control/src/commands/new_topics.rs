@@ -92,7 +92,8 @@ fn undecided<'a>(image: &'a Image, mirror: &str, listing: &Listing) -> Vec<&'a T
     let mut topics = local_topics(image);
     topics.retain(|topic| {
         let state = FailbackState::of(image, mirror, &topic.name);
-        listing.is_new(topic) && !state.is_released && state.phase != FailbackPhase::Finished
+        let is_new = listing.is_new(topic) || state.phase != FailbackPhase::NotBegun;
+        is_new && !state.is_released && state.phase != FailbackPhase::Finished
     });
     topics
 }

@@ -15,7 +15,7 @@ use tarn_wire::Str;
 use super::standby::{Move, mirrored_topics};
 use crate::error::{MirrorError, unavailable};
 
-fn is_matched(image: &Image, mirror: &str, topic: &str) -> bool {
+pub(super) fn is_matched(image: &Image, mirror: &str, topic: &str) -> bool {
     let list = image
         .mirror(mirror)
         .and_then(|keys| keys.get(TOPICS_EXCLUDE));

@@ -524,7 +524,7 @@ causes! {
         attention: Attention::Fact,
         visibility: Visibility::Topic,
         summary: "Topics that are back on Kafka, and not mirrored yet:",
-        advice: "Run tarn mirror failback with --resume-mirroring.",
+        advice: "The verdict of tarn mirror status names the command that mirrors them again.",
         remedy: Remedy::Decide,
     }
     NewTopic = "new-topic" {

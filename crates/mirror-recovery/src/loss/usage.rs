@@ -7,7 +7,7 @@ use std::time::Duration;
 use tarn_client::PartitionKey;
 use tarn_log::{LogError, PartitionLog};
 use tarn_metadata::Image;
-use tarn_metadata::failback::{FailbackPhase, FailbackState};
+use tarn_metadata::failback::{Cutover, FailbackState};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::blocking;
 use tarn_mirror_model::usage::SourceState;
@@ -270,7 +270,8 @@ impl Losses {
         .await
     }
 
-    /// The source's ends of the topics whose failback has finished. The polls have ended by then.
+    /// The source's ends of the topics that have had a cutover. The polls have ended by then, so
+    /// only these show whether the source responds.
     async fn current_source_ends(
         &self,
         image: &Image,
@@ -279,8 +280,7 @@ impl Losses {
     ) -> LogEndsByPartition {
         let mut names = Vec::from_iter(stopped.iter().map(|led| &led.partition.topic));
         names.dedup();
-        let phase_of = |topic: &str| FailbackState::of(image, mirror, topic).phase;
-        names.retain(|topic| phase_of(topic) == FailbackPhase::Finished);
+        names.retain(|topic| FailbackState::of(image, mirror, topic).cutover != Cutover::NotDone);
         let topics = Vec::from_iter(names.into_iter().map(|topic| (topic.clone(), None)));
         let source = self.refresher.source(mirror);
         let Some(source) = source.filter(|_| !topics.is_empty()) else {

@@ -187,6 +187,7 @@ impl MirrorService {
                     options: state.options,
                     differences: omission.map_or(state.differences, |reason| reason as i16),
                     phase: state.phase as i8,
+                    cutover: state.cutover as i8,
                     is_caught_up: state.is_caught_up,
                     rejected_at_ms: state.rejected_at_ms,
                     rejected_options: state.rejected_options,

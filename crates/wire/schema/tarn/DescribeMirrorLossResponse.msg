@@ -48,7 +48,7 @@ fields
       SourceGrowth int64 0+ tag=22 default=-1
 # The topic is compacted or has retention.bytes, so a new record can remove an older one.
       CanDisplace bool 0+ tag=23
-# The source's log end now. Only for a topic whose failback has finished.
+# The source's log end now. Only for a topic whose failback has had a cutover.
       CurrentSourceEnd int64 0+ tag=24 default=-1
 # Why something is not known.
   Notes []string 0+

@@ -79,3 +79,5 @@ fields
 # When the plan of a run was last rejected, in epoch ms, and the options of that run.
       RejectedAtMs int64 0+ tag=22
       RejectedOptions int16 0+ tag=23
+# From format level 8: 0 not done, 1 done, 2 reverted.
+      Cutover int8 0+ tag=24

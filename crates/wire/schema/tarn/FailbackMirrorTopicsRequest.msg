@@ -5,8 +5,7 @@ listeners broker
 fields
   MirrorName string 0+
 # 0 describe, 1 begin, 2 confirm, 3 copy, 4 finish, 5 release, 6 salvaged, 7 caught up, 8 rejected,
-# 9 consent, 10 record. Caught up and rejected are stored from format level 6. Rejected takes
-# Options.
+# 9 consent, 10 record, 11 cut over. Cut over needs format level 8. Rejected takes Options.
   Action int8 0+
 # Chosen by the caller, the same in all requests of one run.
   RunId uuid 0+

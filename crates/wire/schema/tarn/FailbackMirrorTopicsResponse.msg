@@ -17,5 +17,7 @@ fields
 # How much longer than delete.retention.ms its new tombstones are kept during a failback.
     TombstoneHoldMs int64 0+
     KeepsOffsets bool 0+ tag=0
-# Of describe: the caller lacks ALTER on the mirror, so its run does not change the verdict.
+# From format level 8: 0 not done, 1 done and enforced by this broker, 2 reverted.
+    Cutover int8 0+ tag=1
+# Of describe: the caller lacks ALTER on the mirror, which a run needs.
   LacksAlter bool 0+ tag=0

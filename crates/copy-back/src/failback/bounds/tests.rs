@@ -37,7 +37,7 @@ fn log((state, spanning): &(Checkpoint, Spanning)) -> Log<'_> {
         first_new: 100,
         progress: Progress::Behind,
         is_compacted: false,
-        has_returned: false,
+        is_left: false,
     }
 }
 
@@ -249,7 +249,7 @@ fn after_a_finished_failback_only_a_group_that_moves_again_has_bounds() {
     assert_eq!(bounds(&finished, reader(Used, [130, 100])), [0, 10, 0]);
 
     let returned = Log {
-        has_returned: true,
+        is_left: true,
         ..finished
     };
     let running = Reader {

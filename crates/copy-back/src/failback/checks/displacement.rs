@@ -27,9 +27,13 @@ use crate::failback::checkpoint::Checkpoint;
 use crate::failback::checks::size_watch::Watch;
 use crate::failback::context::{Context, Transfer};
 use crate::failback::kafka_offset::KafkaOffset;
-use crate::failback::report::rows::{Removal, Removed};
+use crate::failback::report::rows::Removal;
 use crate::failback::run::acls::is_allowed_on_cluster;
 use crate::failback::survey::pending::Pending;
+
+/// Markers may take a tenth of `retention.bytes`. The records that they displace are the oldest,
+/// and have been read by every group.
+const OVERHEAD_DIVISOR: i64 = 10;
 
 /// A position in Kafka's log after the copy. Earlier positions are lower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,11 +120,10 @@ impl Logs<'_> {
 
     /// What applications write after their return to Kafka expires like any other record.
     fn only_on_kafka(&self) -> Range<KafkaOffset> {
-        let only = self.state.kafka_only;
-        let end = self.state.returned_at.unwrap_or(only.to).min(only.to);
-        match only.records {
-            0 => end..end,
-            _ => only.from.max(self.kafka_start)..end,
+        let lost = self.state.lost();
+        match lost.records {
+            0 => lost.to..lost.to,
+            _ => lost.from.max(self.kafka_start)..lost.to,
         }
     }
 
@@ -180,7 +183,7 @@ impl Logs<'_> {
 
 /// Where a limit must be raised. `--copy-configs` would overwrite a value that only Kafka has.
 pub(crate) fn where_to_raise(context: &Context<'_>) -> &'static str {
-    match context.options.copy_configs {
+    match context.options.copies_configs() {
         true => "on both clusters",
         false => "on Kafka",
     }
@@ -369,7 +372,7 @@ impl SizeCheck<'_> {
                 shortage.limit.bytes,
                 where_to_raise(context)
             );
-            removals.push(Removal::new(topic, Removed::Records(records), detail));
+            removals.push(Removal::new(topic, records, detail));
             commands.push(self.commands(shortage));
             if all.iter().any(|found| found.need == Need::OnlyOnKafka) {
                 unsalvaged.push(topic);
@@ -391,7 +394,7 @@ impl SizeCheck<'_> {
         let name = &shortage.key.0;
         let topic = &self.copy.known.topics[name];
         let is_missing = topic.kafka_partitions == 0;
-        let from_tarn = is_missing || self.context.options.copy_configs;
+        let from_tarn = is_missing || self.context.options.copies_configs();
         let on_tarn = topic.limits.on_tarn.size;
         match on_tarn.filter(|limit| from_tarn && limit.bytes < shortage.needed_bytes) {
             Some(limit) => format!(
@@ -475,12 +478,13 @@ impl SizeCheck<'_> {
     }
 }
 
-/// Whether markers can make Kafka delete records that it would keep without them. Pure.
+/// Whether markers can take a notable share of the history that Kafka would keep without them. Pure.
 ///
 /// If the copied records alone reach the limit, the older records and the padded gap before the
 /// copy expire anyway. A compacted log also has gaps between the copied records.
 fn has_overhead(addition: &Addition, retention_bytes: i64, compacts: bool) -> bool {
-    let is_padded = addition.marker_bytes > addition.skipped_bytes;
+    let padding = addition.marker_bytes - addition.skipped_bytes;
+    let is_padded = padding > retention_bytes / OVERHEAD_DIVISOR;
     is_padded && (compacts || addition.record_bytes < retention_bytes)
 }
 
@@ -584,10 +588,11 @@ mod tests {
     #[test]
     fn markers_displace_nothing_that_the_copied_records_would_displace_anyway() {
         for (record_bytes, marker_bytes, compacts, expected) in [
-            (999, 80, false, true),
-            (999, 78, false, false),
-            (1_000, 80, false, false),
-            (1_000, 80, true, true),
+            (999, 179, false, true),
+            (999, 178, false, false),
+            (999, 178, true, false),
+            (1_000, 179, false, false),
+            (1_000, 179, true, true),
         ] {
             let addition = Addition {
                 record_bytes,

@@ -18,10 +18,9 @@ use crate::copy::limits::Limits;
 use crate::copy::space::{self, Load, reject_if_any};
 use crate::failback::checks::displacement::{SizeCheck, where_to_raise};
 use crate::failback::context::{Context, Transfer};
-use crate::failback::report::rows::{LimitsPlan, Removal, Removed, TopicAddition};
+use crate::failback::report::rows::{LimitsPlan, Removal, TopicAddition};
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::pending::{self, Pending};
-use crate::failback::survey::supersession::{self, Superseded};
 
 pub(crate) async fn plan(context: &Context<'_>, copy: &Transfer) -> Result<LimitsPlan> {
     let lanes = copy.lanes.lock_all().await;
@@ -30,8 +29,6 @@ pub(crate) async fn plan(context: &Context<'_>, copy: &Transfer) -> Result<Limit
         copy,
         pending: Vec::new(),
         copied: Vec::new(),
-        tables: Vec::new(),
-        superseded: BTreeMap::new(),
         plan: LimitsPlan::default(),
     };
     for lane in &lanes {
@@ -40,7 +37,6 @@ pub(crate) async fn plan(context: &Context<'_>, copy: &Transfer) -> Result<Limit
     check.select(&copy.absent, &context.tarn, &copy.kafka);
     pending::measure(&mut check.pending, false).await?;
     check.pending.retain(Pending::appends);
-    check.compare_tables().await?;
     if !check.pending.is_empty() || !check.copied.is_empty() {
         check.run().await?;
     }
@@ -53,41 +49,20 @@ struct Check<'a> {
     pending: Vec<Pending<'a>>,
     /// Complete copies under a lower size limit than Tarn's, whose originals the run truncates.
     copied: Vec<Pending<'a>>,
-    tables: Vec<Pending<'a>>,
-    superseded: BTreeMap<Str, Superseded>,
     plan: LimitsPlan,
 }
 
 impl<'a> Check<'a> {
     fn select(&mut self, partitions: &'a [Partition], tarn: &'a Brokers, kafka: &'a Brokers) {
-        let resumes = self.context.options.resume_mirroring;
         for partition in partitions {
             let pending = Pending::new(self.context, self.copy, partition, (tarn, kafka));
-            // A partition that has nothing to copy now can get records during the run.
-            let has_own_records = partition.state.kafka_only.records > 0;
-            if !partition.has_returned() && has_own_records && pending.limits.compacts {
-                self.tables.push(pending);
-            }
+            let is_truncated = self.context.can_mirror(&partition.key.0);
             if partition.is_behind() {
                 self.pending.push(pending);
-            } else if resumes && pending.keeps_less() && partition.state.copy.is_some() {
+            } else if is_truncated && pending.keeps_less() && partition.state.copy.is_some() {
                 self.copied.push(pending);
             }
         }
-    }
-
-    async fn compare_tables(&mut self) -> Result<()> {
-        self.superseded = supersession::find(self.context, &self.tables).await?;
-        let open = self.superseded.iter().filter(|(_, found)| found.may_grow);
-        let topics = Vec::from_iter(open.map(|(topic, _)| topic.to_string()));
-        if !topics.is_empty() {
-            self.plan.unchecked.push(format!(
-                "the records that Tarn accepts after this plan. They can supersede further values \
-                 that only Kafka has, in: {}",
-                some_of(&topics)
-            ));
-        }
-        Ok(())
     }
 
     async fn run(&mut self) -> Result<()> {
@@ -186,7 +161,7 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    /// Fails if Kafka would remove records or values that are needed, unless that is accepted.
+    /// Fails if Kafka would remove records that are needed, unless that is accepted.
     async fn check_removals(&mut self, disks: &Disks) -> Result<()> {
         let context = self.context;
         let options = &context.options;
@@ -205,30 +180,11 @@ impl<'a> Check<'a> {
                 count(*records, "lost record"),
                 Command::export_salvaged(mirror).full_line()
             );
-            let removal = Removal::new(topic, Removed::Records(*records), detail);
+            let removal = Removal::new(topic, *records, detail);
             self.plan.removals.push(removal);
         }
-        let (mut harms, mut choices) = sizes.explain(findings.displaced);
-        let mut supersedes = false;
-        for (topic, found) in std::mem::take(&mut self.superseded) {
-            if found.undated > 0 {
-                let removal = Removal::superseded(&topic, found.undated, UNDATED);
-                self.plan.removals.push(removal);
-            }
-            if found.after_failover == 0 {
-                continue;
-            }
-            let removal = Removal::superseded(&topic, found.after_failover, AFTER_FAILOVER);
-            if options.reconcile_tables && !found.has_returned {
-                self.plan.removals.push(removal);
-            } else {
-                harms.push(removal);
-                supersedes = true;
-            }
-        }
-        if supersedes {
-            choices.push(KEEP_VALUES.to_owned());
-        }
+        let (harms, mut choices) = sizes.explain(findings.displaced);
+
         if !options.accept_removal {
             choices.push(ACCEPT_REMOVAL.to_owned());
             let line = |harm: &Removal| format!("{}: {}", harm.topic, harm.detail);
@@ -239,18 +195,6 @@ impl<'a> Check<'a> {
         Ok(())
     }
 }
-
-const UNDATED: &str = "\
-Tarn's values can lack the effect of lost records. Kafka's values may be from before the failover, \
-which Tarn cannot confirm";
-
-const AFTER_FAILOVER: &str = "\
-Kafka accepted those values after the failover, so they can be newer than Tarn's";
-
-const KEEP_VALUES: &str = "\
-To keep Kafka's value of a key, first write that value to the topic on Tarn, or leave the topic \
-out of the failback. tarn mirror salvage saves Kafka's values for an export. --reconcile-tables \
-chooses Tarn's values for all keys, until applications have returned to Kafka";
 
 pub(crate) const ACCEPT_REMOVAL: &str =
     "--accept-removal skips this check, and that data can then be lost";

@@ -137,7 +137,7 @@ impl PermissionCheck<'_> {
         }
         let differing = self.copy.lanes.map(|it| it.state.differing_keys);
         for ((topic, _), keys) in differing.await {
-            if self.context.options.reconcile_tables && keys > Some(0) {
+            if self.context.options.reconciles() && keys > Some(0) {
                 written.insert(topic);
             }
         }

@@ -73,7 +73,7 @@ impl SizeGuard<'_> {
             outcome => outcome?,
         }
         // Any table can get the records that reconcile its keys.
-        self.check_sizes(self.context.options.reconcile_tables, checked)
+        self.check_sizes(self.context.options.reconciles(), checked)
             .await
     }
 
@@ -125,7 +125,7 @@ impl SizeGuard<'_> {
                 }
                 due.push(partition);
             }
-            state::check_partitions(due, &lane.tarn, &self.copy.known, false).await?;
+            state::check_partitions(due, &lane.tarn, &self.copy.known).await?;
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl SizeGuard<'_> {
         let lanes = copy.lanes.lock_all().await;
         let mut grown = Vec::new();
         for lane in &lanes {
-            for partition in lane.partitions.iter().filter(|it| !it.has_returned()) {
+            for partition in lane.partitions.iter().filter(|it| !it.is_left()) {
                 let pending = Pending::new(context, copy, partition, (&lane.tarn, &lane.kafka));
                 let is_unchecked = match partition.watch.lock().await.as_ref() {
                     Some(watch) => partition.is_behind() && partition.end > watch.checked_end,

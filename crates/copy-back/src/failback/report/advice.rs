@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_admin::cluster_plan::ClusterPlan;
-use tarn_admin::{some_of, span, table_choice};
+use tarn_admin::{some_of, span};
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::words::count;
 
@@ -19,7 +19,7 @@ Group configs, quotas and users were not compared.";
 
 const KEPT_OFFSETS: &str = "\
 Start Flink jobs without the state of their Kafka sinks, which names Tarn's producers. Delete the
-Kafka Streams state directories if a changelog is among the tables that were left behind.
+Kafka Streams state directories if a changelog keeps Kafka's table.
 Group configs, quotas and users were not compared.";
 
 /// The step that follows every verified failback, whether or not it has kept the offsets.
@@ -31,11 +31,6 @@ Kafka 0.11 stop at the markers if a fetch returns nothing else. Upgrade them fir
 
 const LOST_INPUT: &str =
     "Results computed on Tarn lack lost input that was not replayed, even if no group skips it.";
-
-const PROCESS_SKIPPED: &str = "\
-To process the skipped records, rebuild the application's state (tarn group reset), or replay the \
-salvaged inputs unless you already have: a second replay duplicates them. Never replay a compacted \
-topic.";
 
 /// `None` if there are no names.
 fn listed(text: &str, names: &[String]) -> Option<String> {
@@ -56,7 +51,7 @@ impl PaddingPlan {
 
 impl FailbackReport {
     /// The sentences of a plan that has all its other parts.
-    pub(crate) fn plan_notes(&self, plan: &ClusterPlan, resumes: bool) -> Vec<String> {
+    pub(crate) fn plan_notes(&self, plan: &ClusterPlan) -> Vec<String> {
         let mut notes = Vec::new();
         let may_skip = plan.groups.iter().any(|row| row.skips_as_it_is() > 0);
         let copies = plan.appends.iter().any(|append| append.records > 0);
@@ -68,15 +63,9 @@ impl FailbackReport {
         }
         notes.extend(self.padding_notes());
         if let Some(resumption) = &self.resumption {
-            notes.extend(resumption.plan_notes(resumes));
+            notes.extend(resumption.plan_notes());
         }
         notes
-    }
-
-    /// The first next step if groups have skipped records.
-    pub fn skip_remedy(&self) -> Option<String> {
-        let has_skipped = self.groups.iter().any(|row| row.passes_kafka_only);
-        has_skipped.then(|| PROCESS_SKIPPED.to_owned())
     }
 
     /// The lines of a plan that are about keeping offsets.
@@ -125,9 +114,10 @@ impl FailbackReport {
         Vec::from_iter(rows.map(|row| format!("{}-{}", row.topic, row.partition)))
     }
 
-    /// What to do before applications start on Kafka, after a verified copy.
-    pub fn steps_before_start(&self) -> [String; 2] {
-        [RESTART_CLIENTS.to_owned(), self.stored_offsets()]
+    /// How the applications start on Kafka, once their groups are moved.
+    pub fn start_steps(&self) -> [String; 3] {
+        let start = "Start the applications on Kafka now.";
+        [RESTART_CLIENTS.into(), self.stored_offsets(), start.into()]
     }
 
     fn stored_offsets(&self) -> String {
@@ -169,8 +159,7 @@ impl FailbackReport {
         }
         (!items.is_empty()).then(|| {
             format!(
-                "these groups skip records that Kafka has deleted before they were read: {}. Tarn \
-                 may still have those records until mirroring resumes",
+                "these groups skip records that Kafka has deleted before they were read: {}",
                 some_of(&items)
             )
         })
@@ -228,50 +217,25 @@ impl FailbackReport {
         listed(text, &names)
     }
 
-    /// The choice that a verified failback leaves to the operator if tables differ. It comes before
-    /// every step that starts an application on Kafka.
-    pub fn table_choice(&self) -> Option<String> {
-        let keys = self.sum(|row| row.differing_keys.unwrap_or(0));
-        let is_open = self.verified && !self.resumed && keys > 0;
-        is_open.then(|| table_choice(Some(keys)))
-    }
-
-    /// What remains to be done after a failback that has not resumed mirroring.
-    pub fn next_steps(&self, mirror: &str) -> String {
-        let start = match self.table_choice() {
-            Some(_) => "After you have chosen the tables' values, start the applications on Kafka.",
-            None => "Start the applications on Kafka, unless the status advises another copy.",
-        };
-        if self.rebuilt.is_empty() {
-            return format!(
-                "{start} To mirror the topics again, repeat the command with --resume-mirroring.\n"
-            );
-        }
+    /// How the topics that are new on Kafka get a standby. `None` if there are none.
+    pub fn standby_steps(&self) -> Option<String> {
+        let mirror = &self.mirror;
         let delete_topics = Command::new(Subcommand::DeleteTopic).on_topics(&self.rebuilt);
         let delete_mirror = Command::mirror(Subcommand::Delete, mirror);
         let create_mirror =
             Command::mirror(Subcommand::Create, mirror).option("--source", &self.target);
         let add_topics = Command::mirror(Subcommand::Add, mirror).on_topics(&self.rebuilt);
-        format!(
-            "{start} A new topic has another ID{offsets}, so Tarn must mirror it from the \
-             start:\n  \
-             1. Delete these topics on Tarn: {}\n  \
-             2. If Kafka is a new cluster: {delete_mirror}, then {} with its former configs\n  \
-             3. {}\n{others}",
-            delete_topics.full_line(),
-            create_mirror.full_line(),
-            add_topics.full_line(),
-            offsets = if self.padding.is_some() {
-                ""
-            } else {
-                " and other offsets"
-            },
-            others = match self.topics.len() > self.rebuilt.len() {
-                true =>
-                    "To mirror the other topics again, fail them back with --resume-mirroring.\n",
-                false => "",
-            }
-        )
+        (!self.rebuilt.is_empty()).then(|| {
+            format!(
+                "A new topic has another ID, so Tarn must mirror it from the start:\n  \
+                 1. Delete these topics on Tarn: {}\n  \
+                 2. If Kafka is a new cluster: {delete_mirror}, then {} with its former configs\n  \
+                 3. {}",
+                delete_topics.full_line(),
+                create_mirror.full_line(),
+                add_topics.full_line(),
+            )
+        })
     }
 }
 
@@ -281,11 +245,12 @@ mod tests {
 
     fn steps_after_rebuilding(topics: &str, target: &str) -> Vec<String> {
         let report = FailbackReport {
+            mirror: "m".into(),
             target: target.into(),
             rebuilt: topics.split(' ').map(String::from).collect(),
             ..FailbackReport::default()
         };
-        let text = report.next_steps("m");
+        let text = report.standby_steps().unwrap();
         text.lines().skip(1).map(String::from).collect()
     }
 

@@ -17,14 +17,14 @@ use crate::copy::space;
 use crate::failback::bounds::Progress;
 use crate::failback::context::{Context, Transfer};
 use crate::failback::padding::slots::MARKER_BYTES;
-use crate::failback::report::rows::{FailbackReport, LimitsPlan, Removed};
+use crate::failback::report::rows::{FailbackReport, LimitsPlan};
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::readers::Readers;
 use crate::failback::survey::unmirrored::{self, UnmirroredPartition};
 use crate::failback::uncounted::Uncounted;
 
 const LATER_RECORDS: &str =
-    "The copy also takes later records, until the applications on Tarn stop.";
+    "The copy also takes later records. Once the applications have stopped, Tarn rejects writes.";
 
 /// Tarn has both results of such work, so no comparison of the logs finds them.
 const REPEATED_ON_TARN: &str = "further duplicates from groups whose synced offsets lagged";
@@ -45,12 +45,17 @@ impl Context<'_> {
             partitions.extend(&lane.partitions);
         }
         partitions.sort_by(|one, other| one.key.cmp(&other.key));
-        self.add_records(&mut plan, copy, &partitions);
+        self.add_records(&mut plan, &partitions);
         add_findings(&mut plan, &report.limits);
         self.add_topics_and_acls(&mut plan, copy);
-        let mut skipping = Vec::new();
+        let mut skipping = BTreeSet::new();
+        let mut only_on_kafka = Vec::new();
         match readers {
-            Ok(readers) => skipping = readers.add_to(&mut plan, self, copy, &partitions),
+            Ok(readers) => {
+                let by_topic = readers.add_to(&mut plan, self, copy, &partitions);
+                skipping.extend(by_topic.into_values().flatten());
+                only_on_kafka = readers.only_on_kafka(&partitions);
+            }
             Err(error) => {
                 let what = format!("which records the groups repeat or skip: {error}");
                 plan.unchecked.push(what);
@@ -64,16 +69,19 @@ impl Context<'_> {
             let what = format!("the records in the partitions that only Kafka has: {error}");
             plan.unchecked.push(what);
         }
-        if report.resumption.is_none() && partitions.iter().any(|it| it.has_returned()) {
-            let what = "the records that Tarn has accepted since the copy, and also truncates";
-            plan.unchecked.push(what.to_owned());
-        }
-        partitions.retain(|it| self.progress(it) != Progress::Finished && !it.has_returned());
+
+        partitions.retain(|it| self.progress(it) != Progress::Finished && !it.is_left());
         plan.unchecked.extend(uncounted_records(&partitions));
-        plan.notes = report.plan_notes(&plan, self.options.resume_mirroring);
+        plan.notes = report.plan_notes(&plan);
         add_offset_notes(&mut plan, &partitions);
         plan.notes.extend(self.unknown_definitions(copy));
         add_groups_left_out(&mut plan, left_out);
+        if !only_on_kafka.is_empty() && !partitions.is_empty() {
+            plan.notes.push(format!(
+                "These groups have some offsets only on Kafka, and continue from there: {}.",
+                lists::names(only_on_kafka)
+            ));
+        }
         let weaker = report.weaker_topics.iter();
         plan.notes
             .extend(weaker.map(|it| format!("Warning: {it}.")));
@@ -83,7 +91,7 @@ impl Context<'_> {
             plan.give_up = Some(way_out(&report));
         }
         self.report.plan = plan;
-        self.report.skipping_groups = skipping;
+        self.report.skipping_groups = Vec::from_iter(skipping);
     }
 
     /// A topic that was created on Tarn has never had another definition.
@@ -101,14 +109,9 @@ impl Context<'_> {
     /// Reports the partitions that only Kafka has. Once a failback has finished, the applications
     /// write to them again, and the lost records cannot be told from the new ones.
     async fn find_unmirrored(&mut self, copy: &Transfer) -> Result<()> {
-        let returned = copy.lanes.map(|it| it.has_returned()).await;
         let mut names = BTreeSet::from_iter(copy.topics.iter().cloned());
         names.retain(|name| self.fence.candidate(name).phase != FailbackPhase::Finished);
-        for ((name, _), has_returned) in returned {
-            if has_returned {
-                names.remove(&name);
-            }
-        }
+
         let found = unmirrored::find(&copy.kafka, &copy.known.topics, &names).await?;
         self.report.unmirrored_partitions = found;
         Ok(())
@@ -141,13 +144,12 @@ impl Context<'_> {
     }
 
     /// `partitions` is sorted.
-    fn add_records(&self, plan: &mut ClusterPlan, copy: &Transfer, partitions: &[&Partition]) {
+    fn add_records(&self, plan: &mut ClusterPlan, partitions: &[&Partition]) {
         let measured = self.report.limits.topics.iter();
         let measured = BTreeMap::from_iter(measured.map(|it| (it.topic.as_str(), it.addition)));
         let mut is_size_unknown = false;
         for of_topic in partitions.chunk_by(|one, other| one.key.0 == other.key.0) {
-            let name = &of_topic[0].key.0;
-            let topic = name.as_str();
+            let topic = of_topic[0].key.0.as_str();
             let sum = |figure: fn(&Partition) -> i64| -> i64 {
                 of_topic.iter().map(|partition| figure(partition)).sum()
             };
@@ -163,7 +165,7 @@ impl Context<'_> {
                     .then(|| addition.bytes_max()),
             };
             let keys = sum(|it| it.state.differing_keys.unwrap_or(0));
-            if self.options.reconcile_tables && keys > 0 {
+            if self.options.reconciles() && keys > 0 {
                 let detail = format!(
                     "give up to {} Tarn's value or a tombstone",
                     count(keys, "key")
@@ -186,7 +188,7 @@ impl Context<'_> {
             let unmirrored = unmirrored.filter(|it| it.topic == topic);
             let whole: i64 = unmirrored.map(UnmirroredPartition::records).sum();
             plan.twice.extend(row(twice + uncounted + whole));
-            if self.options.resume_mirroring && !copy.known.topics[name].is_new {
+            if self.can_mirror(topic) {
                 let truncated = sum(|it| it.used_offsets(it.state.start..it.end));
                 let truncated = truncated.max(self.measured_truncation(topic));
                 plan.truncates.extend(row(truncated));
@@ -220,7 +222,7 @@ impl Context<'_> {
                 plan.reconfigure(ResourceKind::Topic, name, detail);
             }
             for difference in &topic.differences {
-                if self.options.copy_configs && difference.settable.is_some() {
+                if self.options.copies_configs() && difference.settable.is_some() {
                     let detail = format!("set Tarn's value, since {}", difference.sentence);
                     plan.reconfigure(ResourceKind::Topic, name, detail);
                     sets_configs = true;
@@ -271,26 +273,20 @@ fn add_groups_left_out(plan: &mut ClusterPlan, groups: Option<Vec<String>>) {
 
 fn add_findings(plan: &mut ClusterPlan, limits: &LimitsPlan) {
     for removal in &limits.removals {
-        let detail = removal.detail.clone();
-        match removal.removed {
-            Removed::Records(records) => plan.delete(&removal.topic, records, detail),
-            Removed::Keys(keys) => plan.replace(&removal.topic, keys, detail),
-        }
+        plan.delete(&removal.topic, removal.records, removal.detail.clone());
     }
     plan.unchecked.extend_from_slice(&limits.unchecked);
 }
 
 /// What the copy does to stored offsets. It is irreversible, so the result would be too late.
-/// These notes come first. `unfinished` is sorted.
+/// This note comes first. `unfinished` is sorted.
 fn add_offset_notes(plan: &mut ClusterPlan, unfinished: &[&Partition]) {
     let mut topics = Vec::new();
     let mut has_begun = false;
-    let mut gap = 0;
     for partition in unfinished.iter().filter(|it| it.state.kept.is_none()) {
         let state = &partition.state;
         topics.push(partition.key.0.to_string());
         has_begun |= state.copy.is_some() || state.intent.is_some();
-        gap = gap.max(partition.gap.end - partition.gap.start);
     }
     topics.dedup();
     if topics.is_empty() {
@@ -304,16 +300,7 @@ fn add_offset_notes(plan: &mut ClusterPlan, unfinished: &[&Partition]) {
         note += " --keep-offsets prevents that, but only from the first run on.";
     }
 
-    let mut notes = vec![note];
-    if gap > 0 {
-        notes.push(format!(
-            "The failover left an offset gap of {gap}, which suggests that applications store \
-             their own offsets. On Kafka, such an offset from Tarn can skip about that many \
-             records in each partition."
-        ));
-    }
-    notes.append(&mut plan.notes);
-    plan.notes = notes;
+    plan.notes.insert(0, note);
 }
 
 fn way_out(report: &FailbackReport) -> String {

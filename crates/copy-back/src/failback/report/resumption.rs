@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use tarn_admin::{some_of, span};
+use tarn_mirror_model::remedy::Command;
 use tarn_mirror_model::words::count;
 
 /// For a run that only finishes what an interrupted one has begun.
@@ -17,7 +18,7 @@ has copied those records again from Kafka; tarn mirror status and tarn mirror ch
 #[serde(rename_all = "camelCase")]
 pub struct Resumption {
     /// An upper bound of the truncated records, because it includes markers. It also includes the
-    /// late records.
+    /// uncopied records.
     pub records: i64,
     #[serde(skip)]
     pub(crate) records_by_topic: BTreeMap<String, i64>,
@@ -32,46 +33,45 @@ pub struct Resumption {
     /// The partitions whose copied records do not fit among the saved ones. They are verified on
     /// Kafka again instead.
     pub unsaved_partitions: usize,
-    /// An upper bound of the records that Tarn has accepted since the copy, and that are not copied
-    /// because the applications use Kafka. They are always saved.
-    pub late_records: i64,
+    /// An upper bound of the records that are not copied, because their tables keep Kafka's values.
+    /// They are always saved.
+    pub uncopied_records: i64,
     /// The topics that have such records.
-    pub late_topics: Vec<String>,
+    pub uncopied_topics: Vec<String>,
 }
 
 impl Resumption {
-    /// The lines of a plan. Only a run that `resumes` mirroring truncates.
-    pub(crate) fn plan_notes(&self, resumes: bool) -> Vec<String> {
+    /// The lines of a plan.
+    pub(crate) fn plan_notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        if resumes && self.records > 0 {
+        if self.records > 0 {
             notes.push(format!(
                 "The truncated records have no standby until Tarn has copied them again, in about \
                  {}.",
                 span(self.seconds.saturating_mul(1_000))
             ));
         }
-        if self.records > self.late_records && self.unsaved_partitions > 0 {
+        if self.records > self.uncopied_records && self.unsaved_partitions > 0 {
             notes.push(format!(
                 "The copied records of {} will not be saved, because they exceed \
-                 mirror.cut.max.bytes or the free disk space. The command that resumes mirroring \
-                 verifies them on Kafka again first.",
+                 mirror.cut.max.bytes or the free disk space. They are verified on Kafka again \
+                 before the truncation.",
                 count(self.unsaved_partitions, "partition")
             ));
         }
-        if self.late_records > 0 {
+        if self.uncopied_records > 0 {
             notes.push(format!(
-                "Tarn has up to {} that Kafka lacks, in: {}. The applications use Kafka, so these \
-                 records are not copied. Tarn saves them, and the command exits with 3. Records \
-                 that Tarn accepts after this plan are truncated and saved too.",
-                count(self.late_records, "record"),
-                some_of(&self.late_topics)
+                "Kafka keeps its tables of {}. Tarn copies none of their new records, of which it \
+                 has up to {} now, and saves them in files.",
+                some_of(&self.uncopied_topics),
+                count(self.uncopied_records, "record")
             ));
         }
         notes
     }
 
     /// The lines of a result, once mirroring has resumed.
-    pub(crate) fn result_notes(&self) -> Vec<String> {
+    pub(crate) fn result_notes(&self, mirror: &str) -> Vec<String> {
         if self.records == 0 {
             return Vec::new();
         }
@@ -89,11 +89,11 @@ impl Resumption {
                 count(self.unsaved_partitions, "partition")
             ));
         }
-        if self.late_records > 0 {
+        if self.uncopied_records > 0 {
             notes.push(format!(
-                "That includes up to {} that Kafka lacks, and that Tarn cannot copy again. The \
-                 numbers omit records that Tarn accepted while the topics were being added.",
-                count(self.late_records, "record")
+                "Those files are the only copy of Tarn's new records of {}. To export them: {}",
+                some_of(&self.uncopied_topics),
+                Command::export_truncated(mirror)
             ));
         }
         notes
@@ -116,9 +116,9 @@ mod tests {
             ..Resumption::default()
         };
         for (notes, words) in [
-            (resumption.plan_notes(true), "again, in about 1m00s"),
+            (resumption.plan_notes(), "again, in about 1m00s"),
             (
-                resumption.result_notes(),
+                resumption.result_notes("m"),
                 "has truncated up to 5001 records",
             ),
         ] {
@@ -129,7 +129,6 @@ mod tests {
                 "{text}"
             );
         }
-        assert_eq!(resumption.plan_notes(false).len(), 1);
-        assert_eq!(Resumption::default().plan_notes(true), [""; 0]);
+        assert_eq!(Resumption::default().plan_notes(), [""; 0]);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use tarn_admin::cluster_plan::ClusterPlan;
-use tarn_mirror_model::words::count;
+use tarn_mirror_model::words::subject;
 use tarn_wire::Str;
 
 use crate::copy::addition::Addition;
@@ -20,9 +20,8 @@ pub struct FailbackReport {
     /// For the commands that it advises.
     #[serde(skip)]
     pub(crate) mirror: String,
-    /// The failback has finished, and only adding its topics to the mirror has failed.
-    #[serde(skip)]
-    pub(crate) has_failed_to_resume: bool,
+    /// Whether Tarn rejects writes to the topics.
+    pub cut_over: bool,
     /// Kafka's bootstrap servers.
     pub target: String,
     /// `None` if there was nothing to copy, so that Kafka was not contacted.
@@ -35,6 +34,9 @@ pub struct FailbackReport {
     pub unchanged: Vec<String>,
     /// Topics whose whole log is copied, because Kafka no longer has the topic that was mirrored.
     pub rebuilt: Vec<String>,
+    /// Topics that `mirror.topics.exclude` matches, so that they are not mirrored again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<String>,
     /// Topics that are created on Kafka, or get more partitions there.
     pub created: Vec<String>,
     /// Topics that were created on Tarn and are copied. They are among `topics` and `rebuilt`.
@@ -180,36 +182,20 @@ impl FailbackReport {
     pub fn standby_notes(&self) -> Vec<String> {
         match &self.resumption {
             _ if !self.resumed => Vec::new(),
-            Some(resumption) => resumption.result_notes(),
+            Some(resumption) => resumption.result_notes(&self.mirror),
             None => vec![UNMEASURED_RESULT.to_owned()],
         }
     }
 
-    /// Adds the tables that differ, given each partition's number of differing keys, if known.
-    pub(crate) fn add_tables(&mut self, partitions: &[(Str, Option<i64>)], reconciles: bool) {
+    /// Adds the tables that are reconciled, given each partition's number of differing keys.
+    pub(crate) fn add_tables(&mut self, partitions: &[(Str, i64)]) {
         for of_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
-            let item = |detail| StateItem::new(StateKind::Table, &of_topic[0].0, detail);
-            let keys: Option<i64> = of_topic.iter().map(|(_, keys)| *keys).sum();
-            let differ = match keys {
-                Some(0) => continue,
-                Some(1) => "up to 1 key has".to_owned(),
-                Some(keys) => format!("up to {keys} keys have"),
-                None => {
-                    let detail = "it was not compared, because applications have written to it \
-                                  on Kafka since the copy";
-                    self.left_behind.push(item(detail.into()));
-                    continue;
-                }
-            };
-            let detail = format!("after the copy, {differ} another value on Kafka than on Tarn");
-            if reconciles {
-                self.changes.push(item(detail));
-            } else {
-                let hint = "Kafka keeps its values unless --reconcile-tables replaces them with \
-                            Tarn's, which is possible only before applications start on Kafka and \
-                            before mirroring resumes";
-                self.left_behind.push(item(format!("{detail}; {hint}")));
-            }
+            let keys: i64 = of_topic.iter().map(|(_, keys)| *keys).sum();
+            let keys = subject(keys, "key", ["has", "have"]);
+            let detail =
+                format!("after the copy, up to {keys} another value on Kafka than on Tarn");
+            self.changes
+                .push(StateItem::new(StateKind::Table, &of_topic[0].0, detail));
         }
     }
 }
@@ -227,7 +213,7 @@ pub struct PartitionFailback {
     pub start_offset: i64,
     /// The offset on Tarn up to which it is verified.
     pub next_offset: i64,
-    /// Tarn's last stable offset, or the end of the copy if later records are only saved.
+    /// Tarn's last stable offset, or the end of the copy if nothing more is copied.
     pub end_offset: i64,
     /// The records that all runs have copied and verified.
     pub copied_records: i64,
@@ -341,8 +327,8 @@ pub struct LimitsPlan {
     pub topics: Vec<TopicAddition>,
     /// The log directories that grow, as far as their free space is known.
     pub disks: Vec<DiskUse>,
-    /// The records and values that Kafka can remove because of the copy. The operator has accepted
-    /// them, a salvage has saved them, or the evidence was too weak to reject the plan.
+    /// The records that Kafka can remove because of the copy. The operator has accepted that, or a
+    /// salvage has saved them.
     pub removals: Vec<Removal>,
     /// What could not be checked, and why.
     pub unchecked: Vec<String>,
@@ -356,36 +342,19 @@ pub struct LimitsPlan {
 pub struct Removal {
     /// The topic.
     pub topic: String,
-    /// An upper bound.
-    #[serde(flatten)]
-    pub removed: Removed,
+    /// An upper bound of the records that retention deletes.
+    pub records: i64,
     /// That bound and its cause, in words.
     pub detail: String,
 }
 
-/// The amount of a [`Removal`].
-#[derive(Debug, Clone, Copy, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Removed {
-    /// Retention deletes so many records.
-    Records(i64),
-    /// The copy supersedes the values of so many keys.
-    Keys(i64),
-}
-
 impl Removal {
-    pub(crate) fn new(topic: &str, removed: Removed, detail: String) -> Removal {
+    pub(crate) fn new(topic: &str, records: i64, detail: String) -> Removal {
         Removal {
             topic: topic.to_owned(),
-            removed,
+            records,
             detail,
         }
-    }
-
-    pub(crate) fn superseded(topic: &str, keys: i64, evidence: &str) -> Removal {
-        let values = count(keys, "key");
-        let detail = format!("the copy supersedes Kafka's value of {values}. {evidence}");
-        Removal::new(topic, Removed::Keys(keys), detail)
     }
 }
 

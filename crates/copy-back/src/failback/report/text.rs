@@ -11,27 +11,11 @@ use crate::failback::report::rows::{FailbackReport, GroupOutcome, PartitionFailb
 
 const NOT_COPIED: &str = "Not failed over, so not copied";
 
-/// A run that resumes mirroring cannot tell whether the applications have moved before it.
-const IF_NOT_MOVED: &str = "If you have not yet moved the applications to Kafka:";
-
-/// What a run without the option leaves behind.
-const LEFT_BEHIND: [(StateKind, &str); 4] = [
-    (
-        StateKind::Topic,
-        "Topics that are not copied (see --copy-new-topics)",
-    ),
-    (
-        StateKind::Table,
-        "Compacted topics that can keep other values on Kafka (see --reconcile-tables)",
-    ),
-    (
-        StateKind::Config,
-        "Topics that keep other configs on Kafka (see --copy-configs)",
-    ),
-    (
-        StateKind::Acl,
-        "Resources that keep other ACLs on Kafka (see --copy-acls)",
-    ),
+/// What a run leaves behind.
+const LEFT_BEHIND: [(StateKind, &str); 3] = [
+    (StateKind::Topic, "Topics that are not copied"),
+    (StateKind::Config, "Topics that keep other configs on Kafka"),
+    (StateKind::Acl, "Resources that keep other ACLs on Kafka"),
 ];
 
 fn list(lead: &str, subjects: &[String], layout: Layout) -> Option<String> {
@@ -40,7 +24,7 @@ fn list(lead: &str, subjects: &[String], layout: Layout) -> Option<String> {
 
 impl FailbackReport {
     /// The plan of a run. `is_salvaged` says whether a salvage has run.
-    pub fn plan_text(&self, resumes: bool, is_salvaged: bool, layout: Layout) -> String {
+    pub fn plan_text(&self, is_salvaged: bool, layout: Layout) -> String {
         let mut lines = Vec::new();
         let counted = self.partitions.iter();
         let counted = counted.map(|row| (row.topic.as_str(), row.kafka_only_records));
@@ -55,17 +39,17 @@ impl FailbackReport {
         }
         lines.extend(list(NOT_COPIED, &self.unchanged, layout));
         lines.extend(list("Finish resuming", &self.resuming, layout));
-        let rebuilt = "New on Kafka, so the whole log is copied";
+        let rebuilt = "New on Kafka, so the whole log is copied, and Tarn cannot mirror it again";
         lines.extend(list(rebuilt, &self.rebuilt, layout));
+        let excluded = "Excluded, so Tarn does not mirror it again";
+        lines.extend(list(excluded, &self.excluded, layout));
         lines.extend(self.left_behind_lines(layout));
         let active = "The copy waits until these groups have no members on Kafka";
         lines.extend(list(active, &self.active_on_kafka, layout));
         if self.topics.is_empty() {
             return Layout::Full.lines("", lines);
         }
-        if resumes {
-            lines.push("Mirroring resumes once the copy is verified.".to_owned());
-        }
+
         self.plan.text_with(lines, layout)
     }
 
@@ -86,7 +70,8 @@ impl FailbackReport {
         lines
     }
 
-    /// The result of the run that had the `plan`. `is_ok` says whether it has ended without error.
+    /// The result up to the move of the groups, of the run that had the `plan`. `is_ok` says whether
+    /// it has got there without error.
     pub fn result_text(&self, plan: &FailbackReport, is_ok: bool, layout: Layout) -> String {
         let has_topics = !self.topics.is_empty();
         let mut lines = Vec::from_iter(match has_topics {
@@ -102,7 +87,6 @@ impl FailbackReport {
                 lines.push(format!("Warning: {warning}"));
             }
         }
-        lines.extend(self.skip_remedy());
         // A run without topics shows no plan.
         let announced = match has_topics {
             true => plan.left_behind_lines(layout),
@@ -113,10 +97,9 @@ impl FailbackReport {
         for line in &mut lines {
             *line = one_line(line);
         }
-        lines.extend(self.table_choice());
         // After an error, the only next step is the one that the error names.
-        if self.verified && is_ok && has_topics || self.resumed {
-            lines.extend(self.step_lines(layout));
+        if is_ok && has_topics {
+            lines.extend(self.start_steps());
         }
         String::from_iter(lines.into_iter().map(|line| line + "\n"))
     }
@@ -129,12 +112,11 @@ impl FailbackReport {
     fn outcome_line(&self, is_ok: bool) -> String {
         let records = self.amount_of(|row| row.copied_records, "record");
         let records = records.unwrap_or_else(|| count(0, "record"));
-        if self.has_failed_to_resume {
-            return format!("Copied and verified {records}. Mirroring has not resumed.");
-        }
-        match self.verified && (is_ok || self.resumed) {
-            true => format!("Copied and verified {records}."),
-            false => format!("The failback is incomplete. So far it has copied {records}."),
+        let incomplete = format!("The failback is incomplete. So far it has copied {records}.");
+        match (is_ok, self.cut_over) {
+            (true, _) => format!("Copied and verified {records}. Tarn rejects writes."),
+            (false, true) => format!("{incomplete} Tarn may reject writes until it is repeated."),
+            (false, false) => incomplete,
         }
     }
 
@@ -156,18 +138,15 @@ impl FailbackReport {
         })
     }
 
-    fn step_lines(&self, layout: Layout) -> Vec<String> {
-        let mut lines = Vec::from(self.steps_before_start());
-        if !self.resumed {
-            lines.push(self.next_steps(&self.mirror).trim_end().to_owned());
-            return lines;
-        }
-        let steps = lines.join("\n").replace('\n', "\n  ");
-        let mut lines = vec![format!("{IF_NOT_MOVED}\n  {steps}")];
-        lines.extend(self.standby_notes());
-        let topics = [self.resuming.as_slice(), &self.topics].concat();
+    /// What follows that result, once the topics that can be mirrored are mirrored again.
+    pub fn standby_text(&self, layout: Layout) -> String {
+        let mut topics = [self.resuming.as_slice(), &self.topics].concat();
+        topics
+            .retain(|it| self.resumed && !self.rebuilt.contains(it) && !self.excluded.contains(it));
+        let mut lines = self.standby_notes();
         lines.extend(list("Mirroring again", &topics, layout));
-        lines
+        lines.extend(self.standby_steps());
+        String::from_iter(lines.into_iter().map(|line| line + "\n"))
     }
 }
 
@@ -227,7 +206,7 @@ mod tests {
             let plan = report(topics);
             let mut result = plan.clone();
             result.verified = true;
-            let text = plan.plan_text(false, false, Layout::Summary)
+            let text = plan.plan_text(false, Layout::Summary)
                 + &result.result_text(&plan, true, Layout::Summary);
             for words in [
                 format!("Append up to {} records (10 in t000, ", topics * 10),
@@ -240,27 +219,7 @@ mod tests {
             ] {
                 assert_eq!(text.matches(&words).count(), 1, "{words}:\n{text}");
             }
-            assert_eq!(text.lines().count(), 17, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_failback_does_not_ask_to_repeat_a_replay_or_the_move_of_the_applications() {
-        let conditional = "\nIf you have not yet moved the applications to Kafka:\n  \
-            Restart every client that has used Tarn. Otherwise it can stall on Kafka.\n  \
-            First delete the Kafka Streams state directories and the offsets that were stored \
-            outside Kafka.\n  \
-            Start Flink and Spark jobs without the state of their Kafka sources and sinks.\n  \
-            Group configs, quotas and users were not compared.\n";
-        for resumed in [false, true] {
-            let plan = report(1);
-            let mut result = plan.clone();
-            result.verified = true;
-            result.resumed = resumed;
-            let text = result.result_text(&plan, true, Layout::Summary);
-            assert_eq!(text.contains(conditional), resumed, "{text}");
-            assert_eq!(text.contains("\nRestart every client"), !resumed, "{text}");
-            assert!(text.contains("inputs unless you already have"), "{text}");
+            assert_eq!(text.lines().count(), 16, "{text}");
         }
     }
 
@@ -272,20 +231,5 @@ mod tests {
         let text = result.result_text(&plan, false, Layout::Summary);
         assert!(text.starts_with("The failback is incomplete."), "{text}");
         assert!(!text.contains("Start the applications"), "{text}");
-    }
-
-    #[test]
-    fn a_failback_that_only_fails_to_resume_reports_its_copy_as_verified() {
-        let plan = report(1);
-        let mut result = plan.clone();
-        result.verified = true;
-        result.has_failed_to_resume = true;
-        let text = result.result_text(&plan, false, Layout::Summary);
-        let outcome = text.lines().next().unwrap();
-        assert!(
-            outcome.starts_with("Copied and verified 10 records"),
-            "{text}"
-        );
-        assert!(outcome.ends_with(". Mirroring has not resumed."), "{text}");
     }
 }

@@ -294,7 +294,6 @@ impl Copier<'_> {
             let checked = fetched.batches.partition_point(is_checked);
             fetched.batches.truncate(checked.max(1));
             partition.hide_mirrored(&mut fetched.batches);
-            partition.check_newer_values(&fetched.batches)?;
             let mut end = match (fetched.deleted_to, fetched.batches.last()) {
                 (Some(offset), _) => {
                     partition.state.expired += partition.used_offsets(from..offset);

@@ -5,43 +5,91 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tarn_admin::brokers::Result;
-use tarn_admin::failback_marks::{Difference, FailbackMarks};
+use tarn_admin::failback_marks::{FailbackMarks, OTHER_TOPIC_ID, SKIPS_LOST};
 use tarn_admin::{AdminError, Cancellation, Phase, some_of};
+use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
+use crate::failback::checks::choices;
 use crate::failback::checks::size_guard::{Checked, SizeGuard};
 use crate::failback::context::{Context, Transfer, checkpoints};
 use crate::failback::padding::keeping;
 use crate::failback::phase::{Activity, RunPhase};
-use crate::failback::report::rows::{GroupOutcome, StateKind};
+use crate::failback::report::rows::GroupOutcome;
 use crate::failback::run::follow::Follow;
+use crate::failback::run::partition::Partition;
 use crate::failback::run::{members, tables};
-use crate::failback::survey::{partitions, returned};
+use crate::failback::survey::partitions;
 
-pub(crate) struct Run<'a, 'admin> {
-    pub(crate) context: &'a mut Context<'admin>,
-    pub(crate) copy: &'a mut Transfer,
-    pub(crate) activity: &'a Activity,
-    pub(crate) began: Instant,
+/// The parts of a run that the deadline applies to. The operator can be asked between them.
+#[derive(Clone, Copy)]
+enum Part {
+    CatchUp,
+    CutOver,
 }
 
-impl Run<'_, '_> {
-    /// Returns when Kafka has the records and the groups, and Tarn has recorded that.
-    pub(crate) async fn complete(mut self, cancellation: &Cancellation) -> Result<()> {
-        let marks = self.marks().await;
-        let fence = self.context.fence.clone();
-        let begin = fence.step(FailbackAction::Begin, &self.copy.topics, marks);
-        cancellation.unless_aborted(begin).await?;
+pub(crate) struct Run<'a, 'admin> {
+    context: &'a mut Context<'admin>,
+    copy: &'a mut Transfer,
+    activity: Activity,
+    began: Instant,
+}
+
+impl<'a, 'admin> Run<'a, 'admin> {
+    pub(crate) fn new(
+        context: &'a mut Context<'admin>,
+        copy: &'a mut Transfer,
+        began: Instant,
+    ) -> Self {
+        Run {
+            context,
+            copy,
+            activity: Activity::default(),
+            began,
+        }
+    }
+
+    /// Returns when Kafka has the records, and Tarn has been quiet.
+    pub(crate) async fn catch_up(self, cancellation: &Cancellation) -> Result<()> {
+        cancellation.unless_aborted(self.register()).await?;
+        self.complete(Part::CatchUp, cancellation).await
+    }
+
+    /// Returns when Tarn rejects writes, Kafka has the groups, and Tarn has recorded that.
+    pub(crate) async fn cut_over(self, cancellation: &Cancellation) -> Result<()> {
+        self.complete(Part::CutOver, cancellation).await
+    }
+
+    /// A request stores the same options for all of its topics.
+    async fn register(&self) -> Result<()> {
+        let Context { options, fence, .. } = &*self.context;
+        let topics = self.copy.topics.iter().cloned();
+        let (skipped, others): (Vec<Str>, Vec<Str>) =
+            topics.partition(|topic| options.skip_lost.contains(topic.as_str()));
+        for (topics, bits) in [(others, 0), (skipped, SKIPS_LOST)] {
+            let marks = FailbackMarks {
+                options: options.bits() | bits,
+                differences: 0,
+            };
+            if !topics.is_empty() {
+                fence.step(FailbackAction::Begin, &topics, marks).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn complete(mut self, part: Part, cancellation: &Cancellation) -> Result<()> {
         let limit = self.context.options.deadline.unwrap_or(Duration::MAX);
-        let phases = cancellation.unless_aborted(self.run_phases());
+        let limit = limit.saturating_sub(self.began.elapsed());
+        let phases = cancellation.unless_aborted(Box::pin(self.run_phases(part)));
         let outcome = tokio::time::timeout(limit, phases).await;
         match outcome {
             Ok(Ok(())) => Ok(()),
             Ok(Err(AdminError::Interrupted)) => Err(AdminError::Interrupted),
             // A later run can cause any error here, for example by appending to Kafka.
-            Ok(Err(error)) => Err(fence.explain(error, &self.copy.topics).await),
+            Ok(Err(error)) => Err(self.context.fence.explain(error, &self.copy.topics).await),
             Err(_) => Err(AdminError::NotReached(format!(
                 "The deadline has passed while waiting for {}. Run the command again to continue",
                 self.activity
@@ -49,13 +97,16 @@ impl Run<'_, '_> {
         }
     }
 
-    async fn run_phases(&mut self) -> Result<()> {
-        self.activity.enter(RunPhase::PrepareTopics);
-        self.prepare_topics().await?;
-        let mut checked = Checked::default();
+    async fn run_phases(&mut self, part: Part) -> Result<()> {
+        let checked = &mut Checked::default();
+        if matches!(part, Part::CatchUp) {
+            self.activity.enter(RunPhase::PrepareTopics);
+            self.prepare_topics().await?;
+            return self.copy_records(checked).await;
+        }
+        Box::pin(self.end_writes(checked)).await?;
         loop {
-            self.activity.enter(RunPhase::Copy);
-            self.copy_records(&mut checked).await?;
+            self.copy_records(checked).await?;
             self.activity.enter(RunPhase::CompareTables);
             self.compare_tables().await?;
             self.activity.enter(RunPhase::TranslateGroups);
@@ -70,11 +121,32 @@ impl Run<'_, '_> {
         self.finish().await
     }
 
+    /// Whatever can stop the run is checked first, while the applications can still use Tarn.
+    async fn end_writes(&mut self, checked: &mut Checked) -> Result<()> {
+        // The operator's answer can have taken long.
+        self.copy_records(checked).await?;
+        self.activity.enter(RunPhase::CutOver);
+        self.follow().read_ahead(checked).await?;
+        self.check_choices().await?;
+        self.follow().size_guard.check_limits().await?;
+        // The stored end of a copy whose cutover was reverted must not outlast this cutover.
+        self.copy.lanes.save().await?;
+        let keys = Vec::from_iter(self.copy.lanes.map(|_| ()).await.into_keys());
+        self.context.report.cut_over = true;
+        self.context.fence.cut_over(&self.context.tarn, keys).await
+    }
+
+    async fn check_choices(&self) -> Result<()> {
+        let outcome = Box::pin(choices::check(self.context, self.copy)).await;
+        if matches!(outcome, Err(AdminError::OpenChoices(_))) {
+            self.context.fence.report_stop(&self.copy.topics).await;
+        }
+        outcome
+    }
+
     async fn prepare_topics(&mut self) -> Result<()> {
         if !self.context.report.active_on_kafka.is_empty() {
-            while let Err(error) = self.follow().await_groups_on_kafka().await {
-                returned::yield_to_producers(&self.copy.lanes, error).await?;
-            }
+            self.follow().await_groups_on_kafka().await?;
         }
         self.context.prepare_topics(self.copy).await?;
         let context = &*self.context;
@@ -91,26 +163,21 @@ impl Run<'_, '_> {
     }
 
     /// Copies until the applications on Tarn have stopped.
-    async fn copy_records(&self, checked: &mut Checked) -> Result<()> {
-        let lanes = &self.copy.lanes;
-        let reconciles = self.context.options.reconcile_tables;
-        let differs = lanes.map(|partition| partition.state.differing_keys > Some(0));
-        let differs = differs.await.into_values().any(|differs| differs);
-        while let Err(error) = self.follow().run(reconciles && differs, checked).await {
-            returned::yield_to_producers(lanes, error).await?;
-        }
+    async fn copy_records(&mut self, checked: &mut Checked) -> Result<()> {
+        self.activity.enter(RunPhase::Copy);
+        let will_write = self.context.options.reconciles() && self.has_differing_keys().await;
+        let ends = self.follow().run(will_write, checked).await?;
+        self.context.planned_ends = Some(ends);
         self.check_partition_count().await?;
+        let lanes = &self.copy.lanes;
         let settle =
             lanes.each(|mut lane| async move { partitions::settle_outcomes(&mut lane).await });
-        settle.await?;
-        // What other producers write to Kafka from this offset on is newer than Tarn's records. A
-        // later run keeps the offset that is stored.
-        let mark = lanes.map(|partition| {
-            let state = &mut partition.state;
-            state.returned_at.get_or_insert(state.kafka_next);
-        });
-        mark.await;
-        Ok(())
+        settle.await.map(drop)
+    }
+
+    async fn has_differing_keys(&self) -> bool {
+        let differs = self.copy.lanes.map(|it| it.state.differing_keys > Some(0));
+        differs.await.into_values().any(|differs| differs)
     }
 
     async fn check_partition_count(&self) -> Result<()> {
@@ -128,9 +195,19 @@ impl Run<'_, '_> {
     /// Also stores the checkpoints of the complete copy, and checks the offsets that it has kept.
     async fn compare_tables(&self) -> Result<()> {
         let lanes = &self.copy.lanes;
-        let reconciles = self.context.options.reconcile_tables;
+        let reconciles = self.context.options.reconciles();
+        // What other producers write to Kafka from this offset on is newer than Tarn's records. A
+        // later run keeps the offset that is stored.
+        let mark = lanes.map(|partition| {
+            let state = &mut partition.state;
+            state.returned_at.get_or_insert(state.kafka_next);
+        });
+        mark.await;
         tables::finish(lanes, reconciles).await?;
         lanes.save().await?;
+        if self.has_differing_keys().await {
+            self.check_choices().await?;
+        }
         let keys = lanes.filter_map(|it| Some(it.state.reconciled_keys).filter(|keys| *keys > 0));
         let fence = &self.context.fence;
         fence.record(Act::ReplaceKeys, keys.await).await;
@@ -155,12 +232,17 @@ impl Run<'_, '_> {
         // A fenced run may have read logs that Tarn has truncated since.
         self.context.fence.confirm(&self.copy.topics).await?;
         self.context.report.verified = true;
-        let returned = self.copy.lanes.returned().await;
+        let may_run = |it: &Partition| it.is_left() || it.phase == FailbackPhase::Finished;
+        let returned = self
+            .copy
+            .lanes
+            .filter_map(|it| may_run(it).then_some(()))
+            .await;
         let mut running = BTreeSet::new();
         let mut active = BTreeSet::new();
         let rows = self.context.report.groups.iter();
         for row in rows.filter(|row| row.outcome == GroupOutcome::ActiveOnKafka) {
-            match returned.contains(&(Str::from(&row.topic), row.partition)) {
+            match returned.contains_key(&(Str::from(&row.topic), row.partition)) {
                 true => running.insert(row.group.clone()),
                 false => active.insert(row.group.clone()),
             };
@@ -188,14 +270,7 @@ impl Run<'_, '_> {
         let copy = &*self.copy;
         copy.acls.apply(&copy.kafka).await?;
         self.record_finish().await?;
-        if self.context.options.resume_mirroring {
-            let lanes = &copy.lanes;
-            // The mark is stored before the consent to truncate is set, so that a later run knows
-            // to withdraw the consent.
-            let mark = lanes.map(|partition| partition.state.is_resuming = true);
-            mark.await;
-            lanes.save().await?;
-        }
+
         let groups = self.count_translated_groups();
         let translated = Phase::GroupsTranslated { groups };
         self.context.completed(translated, self.began);
@@ -205,38 +280,17 @@ impl Run<'_, '_> {
     async fn record_finish(&self) -> Result<()> {
         let fence = &self.context.fence;
         let topics = &self.copy.topics;
-        let mut marks = self.marks().await;
+        let mut marks = FailbackMarks::default();
         let rebuilt = Vec::from_iter(self.context.report.rebuilt.iter().map(Str::from));
         if rebuilt.len() < topics.len() {
             fence.step(FailbackAction::Finish, topics, marks).await?;
         }
         // A request stores the same differences for all of its topics.
         if !rebuilt.is_empty() {
-            marks.differences |= Difference::TopicIds as i16;
+            marks.differences = OTHER_TOPIC_ID;
             fence.step(FailbackAction::Finish, &rebuilt, marks).await?;
         }
         Ok(())
-    }
-
-    async fn marks(&self) -> FailbackMarks {
-        let report = self.context.report_with(self.copy).await;
-        let mut marks = FailbackMarks {
-            options: self.context.options.bits(),
-            ..FailbackMarks::default()
-        };
-        let has_differing_keys = report.sum(|row| row.differing_keys.unwrap_or(0)) > 0;
-        // What could not be compared is not known to differ.
-        for item in report.left_behind.iter().filter(|item| item.name != "*") {
-            let difference = match item.kind {
-                StateKind::Table if !has_differing_keys => continue,
-                StateKind::Table => Difference::Tables,
-                StateKind::Topic => Difference::Topics,
-                StateKind::Config => Difference::Configs,
-                StateKind::Acl => Difference::Acls,
-            };
-            marks.differences |= difference as i16;
-        }
-        marks
     }
 
     fn count_translated_groups(&self) -> usize {
@@ -252,7 +306,8 @@ impl Run<'_, '_> {
         Follow {
             context,
             copy,
-            activity: self.activity,
+            activity: &self.activity,
+            is_cut_over: context.report.cut_over,
             size_guard: SizeGuard { context, copy },
         }
     }

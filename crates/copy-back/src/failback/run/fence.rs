@@ -1,14 +1,16 @@
 //! The run's registration with Tarn. A run writes to Kafka only while it is the latest one of the
 //! failover that it was planned for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tarn_admin::brokers::{Brokers, Key, Result, Retry};
 use tarn_admin::failback_marks::FailbackMarks;
 use tarn_admin::failback_state::checkpoint_group;
+use tarn_admin::overlap::overlap;
 use tarn_admin::{Admin, AdminError};
-use tarn_metadata::failback::FailbackPhase;
+use tarn_metadata::FORMAT_VERSION;
+use tarn_metadata::failback::{CUTOVER_FORMAT, Cutover, FailbackPhase};
 use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
 use tarn_security::acl::Operation;
@@ -24,13 +26,13 @@ use crate::failback::options::FailbackOptions;
 const CONFIRMATION_AGE_MAX_MS: i64 = 2_000;
 /// How long a failed run tries to learn whether it was fenced.
 const EXPLANATION_LIMIT: Duration = Duration::from_secs(5);
-const COPY_ONLY: &str = "To fail back without resuming, leave out --resume-mirroring";
 
 /// A topic that has failed over, or is in no mirror.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Candidate {
     pub(crate) is_member: bool,
     pub(crate) phase: FailbackPhase,
+    pub(crate) cutover: Cutover,
     pub(crate) tombstone_hold_ms: i64,
     keeps_offsets: bool,
 }
@@ -68,14 +70,7 @@ impl Fence {
         };
         let request = fence.request(FailbackAction::Describe, &[]);
         let response = tarn.retrying(|| admin.call_own(&request)).await?;
-        // With `resume_mirroring`, the plan is rejected instead.
-        if response.lacks_alter && !options.resume_mirroring {
-            admin.events().warn(format!(
-                "Without ALTER on mirror {mirror}, this run copies but is not recorded as \
-                 finished: Kafka's new records count as a split brain, and standby listeners stay \
-                 open. To record it, repeat the command with that permission"
-            ));
-        }
+
         fence.lacks_alter = response.lacks_alter;
         fence.planned_at_offset = response.metadata_offset;
         for topic in response.topics {
@@ -83,6 +78,7 @@ impl Fence {
             let candidate = Candidate {
                 is_member: topic.is_member,
                 phase: FailbackPhase::from_code(topic.phase).ok_or_else(unknown)?,
+                cutover: Cutover::from_code(topic.cutover).ok_or_else(unknown)?,
                 tombstone_hold_ms: topic.tombstone_hold_ms,
                 keeps_offsets: topic.keeps_offsets,
             };
@@ -91,30 +87,51 @@ impl Fence {
         Ok(fence)
     }
 
-    /// Fails if Tarn would deny the resumption of mirroring. Changes nothing.
-    pub(crate) async fn check_resumption(&self, tarn: &Brokers, topics: &[String]) -> Result<()> {
-        if self.lacks_alter {
+    /// Fails if Tarn would reject a step of the failback of these topics. Changes nothing.
+    pub(crate) async fn check_steps(&self, tarn: &Brokers, topics: &[String]) -> Result<()> {
+        let broker = tarn
+            .retrying(|| async { Ok(tarn.cluster.any().await?) })
+            .await?;
+        let level = broker.versions().finalized_level(FORMAT_VERSION);
+        if level < CUTOVER_FORMAT {
             return Err(AdminError::Precondition(format!(
-                "--resume-mirroring needs ALTER on mirror {} on Tarn. {COPY_ONLY}",
-                self.mirror
+                "A failback needs format level {CUTOVER_FORMAT}, but Tarn has level {level}. When \
+                 every node runs this release, finalize the upgrade: tarn features upgrade"
             )));
+        }
+        if self.lacks_alter {
+            let text = format!("A failback needs ALTER on mirror {} on Tarn", self.mirror);
+            return Err(AdminError::Precondition(text));
         }
         let mut needs = needs_to_change(topics);
         let group = checkpoint_group(&self.mirror);
         needs.on_group(Need::Certain, Operation::Delete, &group);
-        let events = self.admin.events();
         needs
-            .check(tarn, events, "--resume-mirroring", Some(COPY_ONLY))
-            .await
+            .check(tarn, self.admin.events(), "The failback", None)
+            .await?;
+        // Without topics, these two requests only check the other permissions.
+        self.confirm(&[]).await?;
+        self.consent(ConsentChange::Withdraw, &[], Vec::new()).await
     }
 
-    /// Fails if Tarn would deny the registration. Changes nothing.
-    pub(crate) async fn check_rights(&self) -> Result<()> {
-        let confirmation = self.send(FailbackAction::Confirm, &[], FailbackMarks::default());
-        match tokio::time::timeout(EXPLANATION_LIMIT, confirmation).await {
-            Ok(Err(error)) if error.is_denial() => Err(error),
-            _ => Ok(()),
-        }
+    /// Returns when the leaders of all `keys` reject writes. A later leader has replayed that too.
+    pub(crate) async fn cut_over(&self, tarn: &Brokers, keys: Vec<Key>) -> Result<()> {
+        let topics = BTreeSet::from_iter(keys.iter().map(|(topic, _)| topic.clone()));
+        let topics = Vec::from_iter(topics);
+        self.step(FailbackAction::CutOver, &topics, FailbackMarks::default())
+            .await?;
+        // A broker responds to a describe only when it enforces all committed cutovers.
+        let request = self.request(FailbackAction::Describe, &[]);
+        let ask_leaders = || async {
+            let leaders = tarn.by_leader(keys.clone(), |key| key)?.into_keys();
+            overlap(leaders.map(|leader| self.admin.call_own_at(leader, &request))).await
+        };
+        tarn.retrying(ask_leaders).await.map(drop)
+    }
+
+    /// Whether the topic rejected writes when the run was planned.
+    pub(crate) fn is_cut_over(&self, topic: &str) -> bool {
+        self.candidate(topic).cutover == Cutover::Done
     }
 
     /// The topics on Tarn that are in no mirror.
@@ -272,7 +289,7 @@ impl Fence {
     }
 }
 
-/// What a release or a resumption needs on its topics.
+/// What a release, a cutover or an add needs on its topics.
 fn needs_to_change(topics: &[String]) -> Needs {
     let mut needs = Needs::default();
     for topic in topics {

@@ -8,10 +8,8 @@
 //! 3. Lower the group offsets that are beyond the end of Kafka's log (`groups.rs`). A kill leaves
 //!    some of them too high, and the next run lowers them before it copies.
 //!
-//! `copier.rs` has the steps of the copy. Topics whose applications have returned to Kafka are left
-//! out (`returned.rs`).
+//! `copier.rs` has the steps of the copy. The run does not wait for the topics that have returned.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,10 +22,10 @@ use tarn_wire::Str;
 
 use crate::copy::lanes::Meter;
 use crate::failback::checks::size_guard::{Checked, SizeGuard};
-use crate::failback::context::{Context, Transfer};
+use crate::failback::context::{Context, PlannedEnds, Transfer};
 use crate::failback::phase::{Activity, Wait};
+use crate::failback::run::partition::Course;
 use crate::failback::run::{members, tables};
-use crate::failback::survey::returned;
 
 /// After this time beyond the quiet period, a warning says what the command is waiting for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
@@ -53,17 +51,26 @@ pub(crate) struct Follow<'a> {
     pub(crate) copy: &'a Transfer,
     pub(crate) activity: &'a Activity,
     pub(crate) size_guard: SizeGuard<'a>,
+    /// Tarn rejects writes, so no quiet period is needed there.
+    pub(crate) is_cut_over: bool,
 }
 
 impl Follow<'_> {
     /// `will_write` makes it check Kafka as for a copy, even if there is nothing to copy.
-    pub(crate) async fn run(&self, will_write: bool, checked: &mut Checked) -> Result<()> {
+    /// Returns the ends that Tarn's logs have kept for the quiet period.
+    pub(crate) async fn run(&self, will_write: bool, checked: &mut Checked) -> Result<PlannedEnds> {
         let Follow { context, copy, .. } = *self;
-        let quiet_period = context.options.quiet_period;
+        let quiet_period = match self.is_cut_over {
+            true => Duration::ZERO,
+            false => context.options.quiet_period,
+        };
         let events = context.admin.events();
         let progress = events.progress("offsets copied and verified");
         let meter = Arc::new(Meter::new(progress.logged()));
-        let keys = Vec::from_iter(self.copied_offsets().await.into_keys());
+        let followed = copy
+            .lanes
+            .filter_map(|it| (it.course != Course::Returned).then_some(()));
+        let keys = Vec::from_iter(followed.await.into_keys());
         let (mut last, mut moved_at) = match &context.planned_ends {
             Some(planned) if planned.keys == keys => (planned.ends.clone(), planned.listed_at),
             _ => (context.tarn.ends(&keys).await?, Instant::now()),
@@ -80,6 +87,7 @@ impl Follow<'_> {
                 (moved_at, moved) = (Instant::now(), Some(label(&keys[at])));
             }
             let remaining = self.set_ends(&keys, &ends).await;
+            last = ends;
             if remaining > 0 || (will_write && !has_copied) {
                 meter.set_remaining(remaining);
                 if !has_copied {
@@ -90,39 +98,47 @@ impl Follow<'_> {
                     groups_checked_at = Instant::now();
                 }
                 has_copied = true;
-                let mut outcome = Box::pin(self.size_guard.admit(checked)).await;
-                if outcome.is_ok() {
-                    outcome = self.copy(&meter).await;
-                }
-                if matches!(outcome, Err(AdminError::NotReached(_))) {
-                    Box::pin(context.fence.report_stop(&copy.topics)).await;
-                }
-                outcome?;
+                self.copy_if_admitted(&meter, checked).await?;
             }
             if listed_at.elapsed() <= CAUGHT_UP_WITHIN {
                 advice.caught_up_at.get_or_insert_with(Instant::now);
             }
             let is_quiet = keys.is_empty() || listed_at >= moved_at + quiet_period;
-            let wait = match (first_undrained(&keys, &ends), &moved) {
+            let wait = match (first_undrained(&keys, &last), &moved) {
                 (_, Some(name)) if !is_quiet => Wait::Producers(name.clone()),
                 (Some((key, end)), _) => self.explain(key, end).await,
                 _ if !is_quiet => Wait::QuietTarn,
                 _ => match self.active_group(&keys).await? {
                     Some(group) => Wait::Consumers(group),
-                    None if has_copied => return copy.lanes.check_only_writer().await,
-                    None => return Ok(()),
+                    None => break,
                 },
             };
-            if remaining == 0 && !matches!(wait, Wait::QuietTarn) {
-                returned::look_for_producers(&copy.lanes).await?;
-            }
+
             self.advise_stopping(&mut advice, &wait, checked).await?;
             self.wait_for(&meter, wait);
-            last = ends;
             if remaining == 0 {
                 tokio::time::sleep(POLL.min(quiet_period.max(POLL / 4))).await;
             }
         }
+        if has_copied {
+            copy.lanes.check_only_writer().await?;
+        }
+        Ok(PlannedEnds {
+            keys,
+            ends: last,
+            listed_at: moved_at,
+        })
+    }
+
+    async fn copy_if_admitted(&self, meter: &Arc<Meter>, checked: &mut Checked) -> Result<()> {
+        let mut outcome = Box::pin(self.size_guard.admit(checked)).await;
+        if outcome.is_ok() {
+            outcome = self.copy(meter).await;
+        }
+        if matches!(outcome, Err(AdminError::NotReached(_))) {
+            Box::pin(self.context.fence.report_stop(&self.copy.topics)).await;
+        }
+        outcome
     }
 
     /// Applications that stop before the copy has caught up stand still until it has.
@@ -153,15 +169,15 @@ impl Follow<'_> {
             advice.has_warned = true;
             context.admin.events().warn(format!(
                 "waiting for {wait}. Stop the applications on Tarn now; the copy has caught up, \
-                 and ends once they have stopped"
+                 and the cutover follows once they have stopped"
             ));
         }
         Ok(())
     }
 
     /// Makes the reads that grow with a log, and that would otherwise follow the stop.
-    async fn read_ahead(&self, checked: &mut Checked) -> Result<()> {
-        if !self.context.options.reconcile_tables {
+    pub(crate) async fn read_ahead(&self, checked: &mut Checked) -> Result<()> {
+        if !self.context.options.reconciles() {
             tables::finish_early(&self.copy.lanes).await?;
         }
         self.size_guard.watch_all(checked).await
@@ -169,21 +185,17 @@ impl Follow<'_> {
 
     /// Whether Tarn has appended anything that is not copied.
     pub(crate) async fn has_new_records(&self) -> Result<bool> {
-        let copied = self.copied_offsets().await;
+        let copied = self
+            .copy
+            .lanes
+            .filter_map(|it| (!it.is_left()).then_some(it.state.next.offset));
+        let copied = copied.await;
         let keys = Vec::from_iter(copied.keys().cloned());
         let ends = self.context.tarn.ends(&keys).await?;
         Ok(copied
             .into_values()
             .zip(ends)
             .any(|(next, end)| next < end.end()))
-    }
-
-    /// How far the copy is in each partition that is still followed.
-    async fn copied_offsets(&self) -> BTreeMap<Key, i64> {
-        let returned = self.copy.lanes.returned().await;
-        let mut offsets = self.copy.lanes.map(|it| it.state.next.offset).await;
-        offsets.retain(|key, _| !returned.contains(key));
-        offsets
     }
 
     fn wait_for(&self, meter: &Meter, wait: Wait) {
@@ -195,9 +207,11 @@ impl Follow<'_> {
     /// counts as one.
     async fn set_ends(&self, keys: &[Key], ends: &[PartitionEnd]) -> u64 {
         let remaining = self.copy.lanes.map(|it| {
-            it.end = keys
-                .binary_search(&it.key)
-                .map_or(it.end, |at| ends[at].last_stable);
+            if let Ok(at) = keys.binary_search(&it.key)
+                && !it.is_left()
+            {
+                it.end = ends[at].last_stable;
+            }
             let offsets = it.used_offsets(it.state.next.offset..it.end);
             offsets.unsigned_abs().max(it.is_behind().into())
         });
@@ -234,7 +248,6 @@ impl Follow<'_> {
             if active.is_empty() {
                 return Ok(());
             }
-            returned::look_for_producers(&copy.lanes).await?;
             if began.elapsed() >= copy.kafka.retry_limit {
                 let names = active.join(", ");
                 let listed = members::sentence(&copy.kafka, &active).await;

@@ -68,9 +68,9 @@ impl Groups {
         let mut groups = self
             .read_latest(tarn, &|group| active.contains(&group.id))
             .await?;
-        let returned = lanes.returned().await;
+        let left = lanes.left().await;
         groups.retain_mut(|(_, offsets)| {
-            offsets.retain(|key, _| !returned.contains(key));
+            offsets.retain(|key, _| !left.contains(key));
             !offsets.is_empty()
         });
         let keys = groups

@@ -81,11 +81,10 @@ impl Lanes {
         is_behind.into_values().any(|is_behind| is_behind)
     }
 
-    /// The partitions whose applications are back on Kafka.
-    pub(crate) async fn returned(&self) -> BTreeSet<Key> {
-        let mut all = self.map(|partition| partition.has_returned()).await;
-        all.retain(|_, has_returned| *has_returned);
-        all.into_keys().collect()
+    /// The partitions of which nothing more is copied.
+    pub(crate) async fn left(&self) -> BTreeSet<Key> {
+        let left = self.filter_map(|partition| partition.is_left().then_some(()));
+        left.await.into_keys().collect()
     }
 
     /// Stores the checkpoints of all partitions.
@@ -139,18 +138,18 @@ impl Lane {
         self.partitions.iter().map(|it| it.key.clone()).collect()
     }
 
-    /// Reads what Kafka has appended to any partition whose applications have not returned.
+    /// Reads what Kafka has appended to any partition that is still copied.
     pub(crate) async fn read_new(&mut self) -> Result<()> {
         let ends = self.kafka.replicated_ends(&self.keys()).await?;
         let (copier, mut partitions) = self.split();
         let moved = select(&mut partitions, |index, partition| {
-            !partition.has_returned() && ends[index] != partition.state.kafka_next.get()
+            !partition.is_left() && ends[index] != partition.state.kafka_next.get()
         });
         copier.read_back(moved).await
     }
 
     pub(crate) fn check_only_writer(&self) -> Result<()> {
-        let mut partitions = self.partitions.iter().filter(|it| !it.has_returned());
+        let mut partitions = self.partitions.iter().filter(|it| !it.is_left());
         partitions.try_for_each(Partition::check_only_writer)
     }
 
@@ -160,7 +159,7 @@ impl Lane {
         let (copier, mut partitions) = self.split();
         // An earlier run may have been killed with a batch in flight for these partitions.
         let mut in_doubt = select(&mut partitions, |_, partition| {
-            !partition.has_returned() && partition.state.intent.is_some()
+            !partition.is_left() && partition.state.intent.is_some()
         });
         copier.settle(&mut in_doubt).await?;
         let mut retry = Retry::new(copier.kafka.retry_limit);

@@ -1,10 +1,10 @@
 //! The copy of one partition. Its checkpoint advances only by reading Kafka's log.
 
 use std::ops::Range;
-use std::sync::OnceLock;
 
 use tarn_admin::AdminError;
 use tarn_admin::brokers::{Brokers, Key, Result, label};
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_records::RecordsError;
 use tokio::sync::Mutex;
 
@@ -12,7 +12,6 @@ use crate::copy::batches::{Batch, Digest, TopicRules};
 use crate::copy::intent::{Intent, Position};
 use crate::copy::records::{self, Fetched, batch_at};
 use crate::failback::checkpoint::{self, Checkpoint};
-use crate::failback::checks::newer_values::NewerValues;
 use crate::failback::checks::size_watch::{Append, Watch};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::padding::allowance::Padding;
@@ -28,41 +27,42 @@ pub(crate) enum OtherWriter {
     OpenTransaction(i64),
 }
 
-/// Whether the applications of a topic are back on Kafka. Only a run that resumes mirroring asks.
+/// What a run does with a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Return {
-    /// A producer on Kafka is an error.
-    NotDue,
-    /// The copy was complete once, so a producer on Kafka shows that they are back.
-    Possible,
-    /// Nothing more is copied, and no client is waited for.
-    Evident,
+pub(crate) enum Course {
+    /// It copies Tarn's records, so another producer on Kafka is an error.
+    Copy,
+    /// It keeps Kafka's table, and the truncation saves Tarn's records.
+    KeepKafkas,
+    /// An earlier run has made the cutover and moved the groups, so the applications may use Kafka.
+    Returned,
 }
 
 pub(crate) struct Partition {
     pub(crate) key: Key,
     pub(crate) rules: TopicRules,
     pub(crate) state: Checkpoint,
-    /// Tarn's last stable offset when it was last listed, or the end of the copy after a return.
+    /// Tarn's last stable offset when it was last listed, or the end of the copy once it is left.
     pub(crate) end: i64,
     /// Kafka's log start offset when the partition was surveyed.
     pub(crate) kafka_start: KafkaOffset,
-    pub(crate) applications: Return,
+    pub(crate) course: Course,
+    /// As the run was planned.
+    pub(crate) phase: FailbackPhase,
+    pub(crate) cutover: Cutover,
     pub(crate) other_writer: Option<OtherWriter>,
     pub(crate) recorded: Recorded,
     /// The offsets that the failover skipped.
     pub(crate) gap: Range<i64>,
     pub(crate) spanning: Spanning,
-    /// An earlier run of this failback has reached the phase of the copy.
-    pub(crate) may_have_written: bool,
+
     /// Until then, Tarn removes no tombstone that has to be copied.
     pub(crate) tombstones_held_until_ms: i64,
     /// How far the copy was when this run last compared the tables. `None` if that result is final.
     pub(crate) compared_to: Option<i64>,
     pub(crate) sections: Sections,
     pub(crate) padding: Padding,
-    /// The plan sets it if Kafka has values that the run has no consent to supersede.
-    pub(crate) newer_values: OnceLock<NewerValues>,
+
     /// A size check sets it, unless the run may exceed `retention.bytes`.
     pub(crate) watch: Mutex<Option<Watch>>,
 }
@@ -77,7 +77,7 @@ struct Copied {
 impl Partition {
     pub(crate) fn is_behind(&self) -> bool {
         let next = self.state.next.offset;
-        !self.has_returned() && (next < self.end || self.state.needs_padding(next))
+        !self.is_left() && (next < self.end || self.state.needs_padding(next))
     }
 
     /// The next append of the copy.
@@ -98,8 +98,31 @@ impl Partition {
         }
     }
 
-    pub(crate) fn has_returned(&self) -> bool {
-        self.applications == Return::Evident
+    /// Whether the run copies nothing more, and ignores the producers on Kafka.
+    pub(crate) fn is_left(&self) -> bool {
+        self.course != Course::Copy
+    }
+
+    pub(crate) fn leave(&mut self, course: Course) {
+        self.course = course;
+        self.end = self.state.next.offset;
+        self.other_writer = None;
+        self.compared_to = None;
+        self.state.differing_keys = None;
+    }
+
+    /// Whether Kafka would end with a table that is neither its own nor Tarn's, or with one whose
+    /// readers have skipped Kafka's own records.
+    pub(crate) fn mixes_histories(&self) -> bool {
+        let state = &self.state;
+        let differs = state.differing_keys > Some(0);
+        let has_returned = state.returned_at.is_some_and(|at| state.kafka_only.to > at);
+        self.rules.is_table
+            && match self.phase == FailbackPhase::Finished && !self.is_behind() {
+                // A run of 0.5.0 or earlier has copied it. Only a reconciliation is left to choose.
+                true => differs && self.compared_to.is_some() && !has_returned,
+                false => differs || state.kafka_only.records > 0,
+            }
     }
 
     pub(crate) fn too_late_to_keep_offsets(&self) -> AdminError {
@@ -138,24 +161,6 @@ impl Partition {
         Err(AdminError::Precondition(format!(
             "Another producer is writing to Kafka: {} has {what}. Stop it, let its transactions \
              end, and run the command again",
-            label(&self.key)
-        )))
-    }
-
-    /// Fails if the plan has not seen one of these records, and it supersedes a newer value.
-    pub(crate) fn check_newer_values(&self, batches: &[Batch]) -> Result<()> {
-        let Some(values) = self.newer_values.get() else {
-            return Ok(());
-        };
-        let conflict = values.first_conflict(batches);
-        let Some(offset) = conflict.map_err(|error| self.unreadable(error))? else {
-            return Ok(());
-        };
-        Err(AdminError::NotReached(format!(
-            "The copy has stopped before offset {offset} of {}. Tarn accepted that record after \
-             the plan was made, and it can supersede a value that Kafka accepted after the \
-             failover. Stop the producers of that topic on Tarn, and run the command again for a \
-             new plan",
             label(&self.key)
         )))
     }
@@ -237,7 +242,7 @@ impl Partition {
         checkpoint::is_reconciling(batch.header.producer_id)
             && self
                 .state
-                .owns_reconciling_batch(offset, self.may_have_written)
+                .owns_reconciling_batch(offset, self.phase >= FailbackPhase::Copying)
     }
 
     fn advance(&mut self, copied: &Copied, base_offset: KafkaOffset) {

@@ -28,7 +28,7 @@ pub async fn plan_run<'a>(
 /// Whether the same command would fail again until the operator changes something.
 fn is_rejection(error: &AdminError) -> bool {
     match error {
-        AdminError::Precondition(_) | AdminError::Differs(_) => true,
+        AdminError::Precondition(_) | AdminError::OpenChoices(_) | AdminError::Differs(_) => true,
         // For example, a permission is missing, or Kafka's policy forbids a new topic.
         AdminError::Rejected { .. } => !error.is_retriable(),
         _ => false,

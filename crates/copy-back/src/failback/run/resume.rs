@@ -9,13 +9,10 @@
 //!    truncate and to mirror the topics that were added.
 //! 3. Remove the consent, also after an error. An error leaves it for the topics that were added,
 //!    so that their leaders can finish.
-//! 4. Report the records that were written to Tarn after the verification. Tarn has saved them with
-//!    the truncation. After a kill, the next run reports them.
-//! 5. Delete the checkpoints. They are last, because they tell a later run that a consent may be
+//! 4. Delete the checkpoints. They are last, because they tell a later run that a consent may be
 //!    left, and which records were verified.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::failback_state::checkpoint_group;
@@ -24,10 +21,8 @@ use tarn_admin::{
     TopicChange, Topics,
 };
 use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
-use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::task::join_all;
-use tarn_mirror_model::words::subject;
 use tarn_wire::Str;
 use tarn_wire::messages::FailbackMirrorTopicsRequest;
 use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
@@ -43,16 +38,12 @@ const CONSENT: &str = "mirror.allow.full.truncation";
 pub(crate) struct Resumed {
     /// They must be stored as resuming.
     pub(crate) checkpoints: BTreeMap<Key, Checkpoint>,
-    /// Their applications use Kafka, so they may have records beyond the checkpoint.
-    pub(crate) returned: BTreeSet<Key>,
-    /// They are known to have such records.
-    pub(crate) late: BTreeSet<Key>,
+    /// Nothing more of them was copied, so they may have records beyond the checkpoint.
+    pub(crate) left: BTreeSet<Key>,
     /// Their copied records were verified again, and are not saved.
     pub(crate) unsaved: BTreeSet<Key>,
     /// An interrupted run has added them, perhaps with `mirror.allow.full.truncation`.
     pub(crate) is_leftover: bool,
-    /// [`Resume::run`] sets it. After any other error of that function, mirroring has resumed.
-    pub(crate) has_failed_to_add: AtomicBool,
 }
 
 impl Resumed {
@@ -63,7 +54,7 @@ impl Resumed {
     }
 
     /// A partition whose copied records are saved gets an empty range. It tells the leader where
-    /// the late records begin.
+    /// the uncopied records begin.
     fn verified_offsets(&self) -> Vec<VerifiedOffsets> {
         let mut verified = Vec::new();
         for (key, state) in &self.checkpoints {
@@ -91,7 +82,7 @@ impl Resumed {
         let state = self.checkpoints.get(key);
         let copied = state.map_or(0..0, |it| it.start..it.next.offset);
         let is_below = planned.first_offset < Some(copied.start);
-        let is_beyond = planned.end_offset > Some(copied.end) && !self.returned.contains(key);
+        let is_beyond = planned.end_offset > Some(copied.end) && !self.left.contains(key);
         if planned.records > Some(0) && (is_below || is_beyond) {
             Some("that would truncate records that were not copied. Run the command again")
         } else if planned.obstacle.is_some() {
@@ -102,11 +93,6 @@ impl Resumed {
         } else {
             None
         }
-    }
-
-    fn must_have_file(&self, key: &Key) -> bool {
-        let has_saved_copy = self.checkpoints[key].records > 0 && !self.unsaved.contains(key);
-        has_saved_copy || self.late.contains(key)
     }
 }
 
@@ -121,16 +107,8 @@ pub(crate) struct Resume<'a> {
 }
 
 impl Resume<'_> {
-    /// Returns the number of partitions with saved records that Kafka does not have.
-    pub(crate) async fn run(
-        &self,
-        resumed: &Resumed,
-        cancellation: &Cancellation,
-    ) -> Result<usize> {
+    pub(crate) async fn run(&self, resumed: &Resumed, cancellation: &Cancellation) -> Result<()> {
         let added = self.add_with_consent(resumed, cancellation).await;
-        resumed
-            .has_failed_to_add
-            .store(added.is_err(), Ordering::Relaxed);
         let change = match added {
             Ok(()) => ConsentChange::End,
             Err(_) => ConsentChange::Withdraw,
@@ -145,15 +123,10 @@ impl Resume<'_> {
             ));
         }
         added.and(withdrawn)?;
-        let finish = async {
-            let late = self.tarn.retrying(|| self.late(resumed)).await?;
-            late.iter().for_each(|it| self.admin.events().warn(it));
-            let keys = Vec::from_iter(resumed.checkpoints.keys().cloned());
-            let group = checkpoint_group(self.mirror);
-            self.tarn.delete_offsets(&group, &keys).await?;
-            Ok(late.len())
-        };
-        cancellation.unless_aborted(finish).await
+        let keys = Vec::from_iter(resumed.checkpoints.keys().cloned());
+        let group = checkpoint_group(self.mirror);
+        let delete = self.tarn.delete_offsets(&group, &keys);
+        cancellation.unless_aborted(delete).await
     }
 
     async fn remove_consent(&self, resumed: &Resumed, change: ConsentChange) -> Result<()> {
@@ -248,65 +221,11 @@ impl Resume<'_> {
             let key = (Str::from(&planned.topic), planned.partition);
             if let Some(reason) = resumed.objection(&key, &planned) {
                 return Err(AdminError::NotReached(format!(
-                    "Mirroring of {} was not resumed, and it stays writable: {reason}",
+                    "Mirroring of {} was not resumed: {reason}",
                     label(&key)
                 )));
             }
         }
         Ok(())
     }
-
-    /// A line for each truncation that saved records beyond the verified ones.
-    async fn late(&self, resumed: &Resumed) -> Result<Vec<String>> {
-        let verified = &resumed.checkpoints;
-        let topics = Topics::Names(resumed.topics());
-        let saved = self.admin.truncations(Some(self.mirror), &topics, &[]);
-        let saved = saved.await?;
-        let mut found = BTreeMap::<_, Vec<_>>::new();
-        for it in saved.truncations.iter().filter(|file| !file.salvaged) {
-            let key = (it.topic.as_str().into(), it.partition);
-            if verified
-                .get(&key)
-                .is_some_and(|state| it.time_ms >= state.failed_over_at_ms)
-            {
-                found.entry(key).or_default().push(it);
-            }
-        }
-        // A broker that is down matters only if it may have truncated one of the partitions.
-        let mut unseen = verified.keys().filter(|key| !found.contains_key(*key));
-        match saved.outcome() {
-            Err(error) if unseen.clone().any(|key| resumed.must_have_file(key)) => {
-                return Err(error.into_retriable());
-            }
-            Err(error) if unseen.next().is_some() => self.admin.events().warn(format!(
-                "{error}. If it led a partition during this command, run {} when it is back",
-                Command::mirror(Subcommand::ListTruncated, self.mirror)
-            )),
-            _ => {}
-        }
-        let mut lines = Vec::new();
-        for (key, truncations) in found {
-            let (partition, first) = (label(&key), verified[&key].next.offset);
-            for it in truncations.into_iter().filter(|it| first < it.end_offset) {
-                let (last, id) = (it.end_offset - 1, &it.id);
-                lines.push(format!(
-                    "{partition}: offsets {first} to {last} are only in truncation {id}"
-                ));
-            }
-        }
-        Ok(lines)
-    }
-}
-
-/// Fails if the truncation has saved records that Kafka does not have.
-pub(crate) fn late_outcome(partitions: usize, mirror: &str) -> Result<()> {
-    if partitions == 0 {
-        return Ok(());
-    }
-    Err(AdminError::Differs(format!(
-        "Mirroring has resumed, but {} written to on Tarn after the verification, or had records \
-         that Kafka has lost. Kafka does not have these records. Export them with: {}",
-        subject(partitions, "partition", ["was", "were"]),
-        Command::mirror(Subcommand::ExportTruncated, mirror)
-    )))
 }

@@ -35,8 +35,9 @@ use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::run::copier::{Copier, select};
 use crate::failback::run::key_table::{Differences, Extent, KeyTable, Side};
 use crate::failback::run::lanes::{Lane, Lanes};
-use crate::failback::run::partition::Partition;
+use crate::failback::run::partition::{Course, Partition};
 use crate::failback::sections::SCAN_BYTES;
+use crate::failback::survey::partitions::Known;
 
 /// The tables of one lane that are reconciled at a time. Each holds a fetch response.
 const RECONCILED_MAX: usize = 16;
@@ -44,7 +45,7 @@ const RECONCILED_MAX: usize = 16;
 /// Predicts how many keys of each table will differ after the copy. Changes nothing.
 pub(crate) async fn survey(lane: &mut Lane, reconciles: bool) -> Result<()> {
     let (copier, mut tables) = lane.split();
-    tables.retain(|partition| partition.rules.is_table);
+    tables.retain(|partition| partition.rules.is_table && !partition.is_left());
     let written = overlap(
         tables
             .iter()
@@ -75,6 +76,20 @@ pub(crate) async fn survey(lane: &mut Lane, reconciles: bool) -> Result<()> {
         count(copier, partition).await
     }));
     counts.await.map(drop)
+}
+
+/// Leaves out the whole of each table that has two histories, unless no truncation would save it.
+pub(crate) async fn keep_kafkas(lanes: &Lanes, absent: &mut [Partition], known: &Known) {
+    let mixed = lanes.filter_map(|it| (!it.is_left() && it.mixes_histories()).then_some(()));
+    let mut topics = BTreeSet::from_iter(mixed.await.into_keys().map(|(topic, _)| topic));
+    topics.retain(|topic| !known.topics[topic].is_new);
+    let leave = |partition: &mut Partition| {
+        if topics.contains(&partition.key.0) {
+            partition.leave(Course::KeepKafkas);
+        }
+    };
+    lanes.map(leave).await;
+    absent.iter_mut().for_each(leave);
 }
 
 /// Waits for room for the keys of a table. Small tables are compared together, a large one alone.
@@ -203,13 +218,13 @@ async fn finish_table(
 fn too_late(partition: &Partition) -> AdminError {
     AdminError::Precondition(format!(
         "{} cannot be reconciled, because applications have written to it on Kafka since the copy \
-         ended, and their values are newer than Tarn's. Run the command without --reconcile-tables",
+         ended, and their values are newer than Tarn's. Use --reconcile-tables=false",
         label(&partition.key)
     ))
 }
 
 /// Whether anything but a failback has written to Kafka since the copy was first complete.
-pub(crate) async fn has_later_writes(partition: &Partition, kafka: &Brokers) -> Result<bool> {
+async fn has_later_writes(partition: &Partition, kafka: &Brokers) -> Result<bool> {
     let state = &partition.state;
     let Some(returned_at) = state.returned_at else {
         return Ok(false);

@@ -4,15 +4,15 @@
 //! Guards M-42.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, OnceLock};
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::failback_state::REPLACEMENT_CHOICES;
 use tarn_admin::overlap::overlap;
 use tarn_admin::{Admin, AdminError, LossState};
 use tarn_client::Bound;
-use tarn_metadata::failback::FailbackPhase;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::state::MirrorState;
 use tarn_wire::Str;
 
@@ -25,7 +25,7 @@ use crate::failback::padding::allowance::Padding;
 use crate::failback::recorded::Recorded;
 use crate::failback::run::fence::Fence;
 use crate::failback::run::lanes::Lane;
-use crate::failback::run::partition::{Partition, Return, has_last_batch};
+use crate::failback::run::partition::{Course, Partition, has_last_batch};
 use crate::failback::sections::Sections;
 use crate::failback::spanning::{Origin, Spanning};
 use crate::failback::survey::boundary::Batches;
@@ -127,7 +127,7 @@ pub(crate) async fn partitions(
             recorded = failover.transactions.clone();
         }
         let keeps_offsets = fence.keeps_offsets(&key.0);
-        let may_have_written = fence.candidate(&key.0).phase >= FailbackPhase::Copying;
+        let candidate = fence.candidate(&key.0);
         let mut state = initial(&clusters.each_ref().map(Str::as_str), &key, topic, failover);
         state.kept = keeps_offsets.then(Kept::default);
         partitions.push(Partition {
@@ -140,16 +140,16 @@ pub(crate) async fn partitions(
             padding: Padding::new(room.clone()),
             end,
             kafka_start: KafkaOffset::default(),
-            applications: Return::NotDue,
+            course: Course::Copy,
+            phase: candidate.phase,
+            cutover: candidate.cutover,
             other_writer: None,
             recorded,
             gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
             spanning: Spanning::default(),
-            may_have_written,
             tombstones_held_until_ms: failover.at_ms.saturating_add(hold_ms),
             compared_to: None,
             sections: Sections::default(),
-            newer_values: OnceLock::new(),
             watch: tokio::sync::Mutex::default(),
         });
     }
@@ -190,8 +190,8 @@ pub(crate) struct Known {
 }
 
 /// Gives each partition its stored checkpoint, or else the offset at which the logs diverge.
-/// Returns whether stored checkpoints show that everything has been copied.
-pub(crate) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
+/// Returns the topics of which no stored checkpoint shows that everything has been copied.
+pub(crate) async fn restore(lane: &mut Lane, known: &Known) -> Result<Vec<Str>> {
     let keys = lane.keys();
     let kafka_ends = lane.kafka.replicated_ends(&keys).await?;
     let (kafka_starts, tarn_starts, mut stored, diverged) = tokio::try_join!(
@@ -223,7 +223,9 @@ pub(crate) async fn restore(lane: &mut Lane, known: &Known) -> Result<bool> {
         };
         restore_partition(partition, found, known, clusters)
     }));
-    Ok(!complete.await?.contains(&false))
+    let results = keys.into_iter().zip(complete.await?);
+    let incomplete = results.filter(|(_, is_complete)| !is_complete);
+    Ok(incomplete.map(|((topic, _), _)| topic).collect())
 }
 
 /// What the requests of a whole lane have returned for one partition.
@@ -246,6 +248,7 @@ async fn restore_partition(
     let key = &partition.key.clone();
     partition.kafka_start = KafkaOffset::reported(found.kafka_start);
     let stored = found.stored.take();
+    let is_reverted = partition.cutover == Cutover::Reverted;
     if stored.as_ref().is_some_and(|it| it.replacement.is_some()) {
         return Err(AdminError::Precondition(format!(
             "An earlier failback has begun to replace the log of {} on Kafka, so this run has \
@@ -259,16 +262,19 @@ async fn restore_partition(
         partition.state = Checkpoint {
             is_resuming: false,
             kept: kept_after(&state, partition)?,
+            // A failover has lost what Kafka accepted after the cutover that it has reverted.
+            returned_at: state.returned_at.filter(|_| !is_reverted),
             ..state
         };
         partition.skip_late_aborts(tarn).await?;
         let origin = partition.recorded.origin(partition.state.origin);
         outcomes::survey(partition, origin, (tarn, kafka)).await?;
-        if !partition.is_behind() {
+        let is_complete = !partition.is_behind() && !is_reverted;
+        if is_complete {
             let state = &mut partition.state;
             state.returned_at.get_or_insert(state.kafka_next);
         }
-        return Ok(!partition.is_behind());
+        return Ok(is_complete);
     }
     let (start, below) = start_of(partition, &mut found, (tarn, kafka)).await?;
     let is_new = known.topics[&key.0].is_new;

@@ -57,7 +57,7 @@ impl<'a> Pending<'a> {
             tarn,
             kafka,
             exists_on_kafka: partition.key.1 < topic.kafka_partitions,
-            limits: match context.options.copy_configs {
+            limits: match context.options.copies_configs() {
                 true => topic.limits.with_copied_configs,
                 false => topic.limits.on_kafka,
             },

@@ -57,7 +57,7 @@ fn has_offsets((_, offsets): &Listed) -> bool {
 
 /// Only while nobody else writes to the partition is `kafka_next` the end of Kafka's log.
 fn is_beyond_end(log: &Log<'_>, on_kafka: Option<i64>) -> bool {
-    let is_idle = log.progress != Progress::Finished && !log.has_returned;
+    let is_idle = log.progress != Progress::Finished && !log.is_left;
     is_idle && on_kafka.map(KafkaOffset::reported) > Some(log.state.kafka_next)
 }
 
@@ -87,10 +87,7 @@ impl Readers {
                 || copy.known.failovers[key].is_after(state.start);
         }
         let is_read_on_tarn = on_tarn.iter().any(has_offsets);
-        let on_kafka = match differs || is_read_on_tarn {
-            true => copy.groups.read_all(&copy.kafka).await?,
-            false => Vec::new(),
-        };
+        let on_kafka = copy.groups.read_all(&copy.kafka).await?;
         let mut readers = Readers::of(on_tarn, on_kafka, tarn_starts);
         if differs {
             let lists_all = is_allowed_on_cluster(&copy.kafka, Operation::Describe).await;
@@ -134,25 +131,47 @@ impl Readers {
         }
     }
 
-    /// Returns the groups that are expected to skip records that only Kafka has.
+    /// For each topic, the groups that are expected to skip records that only Kafka has.
+    pub(crate) async fn skipping_groups(
+        &self,
+        context: &Context<'_>,
+        copy: &Transfer,
+    ) -> BTreeMap<String, BTreeSet<String>> {
+        let lanes = copy.lanes.lock_all().await;
+        let partitions = Vec::from_iter(lanes.iter().flat_map(|lane| &lane.partitions));
+        let mut skipping = self.add_to(&mut ClusterPlan::default(), context, copy, &partitions);
+        // An unknown offset does not show that its group skips nothing.
+        let unknown = self.unreadable.iter().filter(|id| copy.groups.includes(id));
+        for id in unknown.filter(|id| self.groups[id.as_str()].may_have_read_on_tarn()) {
+            for topic in &copy.topics {
+                skipping
+                    .entry(topic.to_string())
+                    .or_default()
+                    .insert(id.clone());
+            }
+        }
+        skipping
+    }
+
+    /// Returns the result of [`Readers::skipping_groups`], as far as the offsets are known.
     pub(crate) fn add_to(
         &self,
         plan: &mut ClusterPlan,
         context: &Context<'_>,
         copy: &Transfer,
         partitions: &[&Partition],
-    ) -> Vec<String> {
+    ) -> BTreeMap<String, BTreeSet<String>> {
         let mut logs = BTreeMap::new();
         for partition in partitions {
             let log = self.log(context, partition);
             logs.insert(partition.key.clone(), log);
         }
         let unmirrored = &context.report.unmirrored_partitions;
-        let mut skipping = Vec::new();
+        let mut skipping: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (id, sides) in &self.groups {
             let is_translated = copy.groups.includes(id) && !sides.is_share_group();
-            if sides.add_to(plan, id, is_translated, &logs, unmirrored) {
-                skipping.push(id.to_string());
+            for topic in sides.add_to(plan, id, is_translated, &logs, unmirrored) {
+                skipping.entry(topic).or_default().insert(id.to_string());
             }
         }
         if !self.unreadable.is_empty() {
@@ -168,6 +187,19 @@ impl Readers {
         skipping
     }
 
+    /// The groups that have a position only on Kafka, as after a reset on Tarn.
+    pub(crate) fn only_on_kafka(&self, partitions: &[&Partition]) -> Vec<String> {
+        let keys = BTreeSet::from_iter(partitions.iter().map(|partition| &partition.key));
+        let mut groups = Vec::new();
+        for (id, sides) in &self.groups {
+            let mut on_kafka = sides.kafka_offsets.keys();
+            if on_kafka.any(|key| keys.contains(key) && !sides.tarn_offsets.contains_key(key)) {
+                groups.push(id.to_string());
+            }
+        }
+        groups
+    }
+
     fn log<'a>(&self, context: &Context<'_>, partition: &'a Partition) -> Log<'a> {
         let key = &partition.key;
         let state = &partition.state;
@@ -180,7 +212,7 @@ impl Readers {
             first_new: self.first_new.get(key).copied().unwrap_or(state.start),
             progress: context.progress(partition),
             is_compacted: partition.rules.is_compacted,
-            has_returned: partition.has_returned(),
+            is_left: partition.is_left(),
         }
     }
 }
@@ -189,6 +221,10 @@ impl Sides {
     fn is_share_group(&self) -> bool {
         let mut groups = self.on_tarn.iter().chain(&self.on_kafka);
         groups.any(|group| group.is_share_group)
+    }
+
+    fn may_have_read_on_tarn(&self) -> bool {
+        self.on_tarn.is_some() && self.tarn_offsets.is_empty()
     }
 
     fn tarn_use(&self, logs: &BTreeMap<Key, Log<'_>>) -> TarnUse {
@@ -204,7 +240,7 @@ impl Sides {
         }
     }
 
-    /// Returns whether the group is expected to skip records that only Kafka has.
+    /// Returns the topics in which the group is expected to skip records that only Kafka has.
     fn add_to(
         &self,
         plan: &mut ClusterPlan,
@@ -212,14 +248,14 @@ impl Sides {
         is_translated: bool,
         logs: &BTreeMap<Key, Log<'_>>,
         unmirrored: &[UnmirroredPartition],
-    ) -> bool {
+    ) -> Vec<String> {
         let tarn_use = self.tarn_use(logs);
         let runs_on_kafka = self.on_kafka.as_ref().is_some_and(|it| it.has_members);
         let keys = self.tarn_offsets.keys().chain(self.kafka_offsets.keys());
         // Before a copy, the run also lowers an offset in a partition where Tarn has none.
         let may_lower = is_translated && !self.tarn_offsets.is_empty();
         let may_lower = may_lower && logs.values().any(|log| log.progress == Progress::Behind);
-        let mut will_skip = false;
+        let mut skipped = Vec::new();
         let mut committed = Vec::new();
         let mut lowered = Vec::new();
         let mut is_held_back = false;
@@ -243,7 +279,7 @@ impl Sides {
                 row.repeats += outlook.repeats;
                 skips += outlook.skips + outlook.skips_if_started;
                 row.skips_if_started += outlook.skips_if_started;
-                will_skip |= outlook.will_skip;
+                skipped.extend(outlook.will_skip.then(|| topic.to_string()));
                 is_held_back |= outlook.is_held_back;
                 committed.extend(outlook.commits.then(|| topic.to_string()));
                 let is_lowered = outlook.is_lowered || (may_lower && is_beyond_end(log, on_kafka));
@@ -270,7 +306,7 @@ impl Sides {
             }
             plan.reconfigure(ResourceKind::Group, id, detail);
         }
-        will_skip
+        skipped
     }
 
     /// What the run does to the group's offsets, given the topics in which it changes them.

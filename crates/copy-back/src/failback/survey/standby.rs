@@ -23,35 +23,34 @@ pub(crate) struct Measurement {
     pub(crate) resumption: Resumption,
     /// The partitions whose copied records the leaders have no room for.
     pub(crate) unsaved: BTreeSet<Key>,
-    /// The partitions with records that are not copied, because the applications use Kafka.
-    pub(crate) late: BTreeSet<Key>,
 }
 
 /// What the truncation removes from one log.
 struct Removal {
     /// The offset to which the leader truncates. It saves what follows.
     start: i64,
-    /// Includes the late records.
+    /// Includes the uncopied records.
     records: i64,
-    late_records: i64,
+    /// Those of a table that keeps Kafka's values.
+    uncopied_records: i64,
 }
 
 impl Removal {
     fn of(partition: &Partition, log_end: i64) -> Removal {
         let state = &partition.state;
-        let copy_end = match partition.has_returned() {
+        let copy_end = match partition.is_left() {
             true => state.next.offset,
             false => log_end,
         };
         Removal {
             start: state.start,
             records: partition.used_offsets(state.start..log_end),
-            late_records: partition.used_offsets(copy_end..log_end),
+            uncopied_records: partition.used_offsets(copy_end..log_end),
         }
     }
 }
 
-/// `None` if Kafka has new topics for all selected ones, so that mirroring cannot resume.
+/// `None` if no selected topic can be mirrored again.
 pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Option<Measurement>> {
     let removals = removals(context, copy).await?;
     if removals.is_empty() {
@@ -64,42 +63,42 @@ pub(crate) async fn measure(context: &Context<'_>, copy: &Transfer) -> Result<Op
         is_throttled: throttle <= ASSUMED_BYTES_PER_SECOND,
         ..Resumption::default()
     };
-    let mut late = BTreeSet::new();
     let mut truncated = BTreeMap::new();
-    let mut only_late = BTreeMap::new();
+    let mut only_uncopied = BTreeMap::new();
     for (key, removal) in removals {
         resumption.records += removal.records;
         let of_topic = resumption.records_by_topic.entry(key.0.to_string());
         *of_topic.or_default() += removal.records;
-        resumption.late_records += removal.late_records;
-        if removal.late_records > 0 {
-            resumption.late_topics.push(key.0.to_string());
-            late.insert(key.clone());
+        resumption.uncopied_records += removal.uncopied_records;
+        if removal.uncopied_records > 0 {
+            resumption.uncopied_topics.push(key.0.to_string());
         }
-        if removal.records > removal.late_records {
+        if removal.records > removal.uncopied_records {
             truncated.insert(key, removal.start);
         } else if removal.records > 0 {
-            only_late.insert(key, removal.start);
+            only_uncopied.insert(key, removal.start);
         }
     }
-    resumption.late_topics.dedup();
+    resumption.uncopied_topics.dedup();
     let tarn = &context.tarn;
     let mut sizes = tarn.retrying(|| tail_sizes(context, &truncated)).await?;
     let unsaved = saving::unsaved(&sizes);
     resumption.unsaved_partitions = unsaved.len();
-    sizes.extend(tarn.retrying(|| tail_sizes(context, &only_late)).await?);
+    sizes.extend(
+        tarn.retrying(|| tail_sizes(context, &only_uncopied))
+            .await?,
+    );
     add_sizes(&mut resumption, &sizes);
     Ok(Some(Measurement {
         resumption,
         unsaved,
-        late,
     }))
 }
 
 async fn removals(context: &Context<'_>, copy: &Transfer) -> Result<BTreeMap<Key, Removal>> {
     let mut keys = Vec::from_iter(copy.lanes.map(|_| ()).await.into_keys());
     keys.extend(copy.absent.iter().map(|partition| partition.key.clone()));
-    keys.retain(|(topic, _)| !copy.known.topics[topic].is_new);
+    keys.retain(|(topic, _)| context.can_mirror(topic));
     let ends = context.tarn.ends(&keys).await?;
     let ends = BTreeMap::from_iter(keys.into_iter().zip(ends));
     let mut removals = BTreeMap::new();

@@ -1,11 +1,13 @@
 //! Plans what a failback does besides copying records: topics that were created on Tarn, configs
-//! and ACLs. Each difference becomes a change on Kafka if the operator has consented, and is
-//! named as left behind otherwise.
+//! and ACLs. Each difference needs a choice of the operator, which makes it a change on Kafka
+//! or leaves it behind.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tarn_admin::brokers::{Brokers, Result, label};
+use tarn_admin::failback_choices::ChoiceKind;
+use tarn_admin::failback_marks::StoredOption;
 use tarn_admin::overlap::overlap;
 use tarn_admin::{AdminError, Topics};
 use tarn_client::MetadataTopics;
@@ -16,18 +18,18 @@ use tarn_types::now_ms;
 use tarn_wire::Str;
 
 use crate::copy::target;
+use crate::failback::checks::choices;
 use crate::failback::context::Context;
 use crate::failback::report::rows::{StateItem, StateKind};
 use crate::failback::run::acls::{self, AclComparison, AclDifferences};
 use crate::failback::run::lanes::Lanes;
-use crate::failback::run::partition::Partition;
+use crate::failback::run::partition::{Course, Partition};
 use crate::failback::survey::partitions::Known;
 
 /// A record that Kafka's retention deletes within this time counts as removed by the failback.
 const RETENTION_MARGIN_MS: i64 = 86_400_000;
 
-const KEEP_RETENTION: &str =
-    "keep Kafka's value, because a lower one can delete records that groups have not read";
+const LOWER_RETENTION: &str = "Tarn's lower value can delete records that groups have not read";
 
 impl Context<'_> {
     fn leave(&mut self, kind: StateKind, name: &str, detail: String) {
@@ -35,14 +37,25 @@ impl Context<'_> {
         self.report.left_behind.push(item);
     }
 
-    /// Records a difference that `flag` makes the failback remove.
-    fn differ(&mut self, kind: StateKind, name: &str, detail: &str, consent: Consent) {
-        if consent.is_given {
-            let item = StateItem::new(kind, name, detail.to_owned());
-            self.report.changes.push(item);
-        } else {
-            self.leave(kind, name, format!("{detail}; {}", consent.hint));
+    /// Records differences that are removed or left as the operator has `chosen`.
+    fn differ(&mut self, kind: ChoiceKind, chosen: Option<bool>, mut items: Vec<StateItem>) {
+        match chosen {
+            Some(true) => self.report.changes.extend(items),
+            Some(false) => self.report.left_behind.extend(items),
+            None => {
+                // An earlier run has had the choice, and the applications may use Kafka since.
+                if kind == ChoiceKind::NewTopics || !self.has_finished_before() {
+                    let choice = choices::of_differences(kind, &items);
+                    self.open_differences.extend(choice);
+                }
+                self.report.left_behind.append(&mut items);
+            }
         }
+    }
+
+    fn has_finished_before(&self) -> bool {
+        let is_finished = |it: &String| self.fence.candidate(it).phase == FailbackPhase::Finished;
+        self.report.topics.iter().all(is_finished)
     }
 
     /// Adds the selected topics that are in no mirror to the failback, or names them.
@@ -58,44 +71,55 @@ impl Context<'_> {
         let list = || async { Ok(kafka.cluster.metadata(&MetadataTopics::All).await?.topics) };
         let on_kafka = kafka.retrying(list).await?.into_iter();
         let on_kafka = BTreeSet::from_iter(on_kafka.filter_map(|topic| topic.name));
-        let is_named = matches!(selection, Topics::Names(_));
+        let created = self
+            .tarn
+            .retrying(|| self.admin.new_topics(&self.mirror.mirror));
+        let created = created.await?;
+        let copies = self.options.has(StoredOption::CopyNewTopics);
+        let mut undecided = Vec::new();
         for name in local {
-            let phase = self.fence.candidate(&name).phase;
             let exists = on_kafka.contains(name.as_str());
-            let detail = if exists && phase == FailbackPhase::NotBegun && !is_named {
-                "it is in no mirror, and Kafka has another topic of that name; if that one is \
-                 empty, select the topic by name and add --copy-new-topics"
-            } else if self.options.copy_new_topics {
-                self.report.new_topics.push(name);
-                continue;
-            } else if exists {
-                "an earlier run has copied it, and it is in no mirror; --copy-new-topics copies \
-                 its later records"
-            } else {
-                "it exists only on Tarn; --copy-new-topics copies it"
+            let has_begun = self.fence.candidate(&name).phase != FailbackPhase::NotBegun;
+            // The other topics were on Tarn before the failover, or have no records.
+            let is_due = matches!(selection, Topics::Names(_)) || created.contains(&name);
+            let detail = match (exists, has_begun) {
+                (true, false) => "Kafka has another topic of that name",
+                (true, true) => "an earlier run has copied it",
+                (false, _) => "it exists only on Tarn",
             };
-            self.leave(StateKind::Topic, &name, detail.into());
+            if copies && (is_due || has_begun || !exists) {
+                self.report.new_topics.push(name);
+            } else if is_due {
+                undecided.push(StateItem::new(StateKind::Topic, &name, detail.into()));
+                self.left_topics.push(name);
+            } else if !self.fence.is_cut_over(&name) {
+                self.leave(StateKind::Topic, &name, detail.into());
+            }
         }
+        self.differ(
+            ChoiceKind::NewTopics,
+            self.options.copy_new_topics,
+            undecided,
+        );
         Ok(())
     }
 
     pub(crate) async fn plan_configs(&mut self, kafka: &Brokers, known: &Known) -> Result<()> {
-        let is_given = self.options.copy_configs;
+        let mut settable = Vec::new();
         for (name, topic) in &known.topics {
             for difference in &topic.differences {
-                let sentence = &difference.sentence;
-                let hint = match difference.lowers_retention {
-                    true => KEEP_RETENTION,
-                    false => "--copy-configs sets Tarn's value",
+                let detail = match difference.lowers_retention {
+                    true => format!("{}; {LOWER_RETENTION}", difference.sentence),
+                    false => difference.sentence.clone(),
                 };
-                let consent = Consent { is_given, hint };
                 match difference.settable {
-                    Some(_) => self.differ(StateKind::Config, name, sentence, consent),
-                    None => self.leave(StateKind::Config, name, sentence.clone()),
+                    Some(_) => settable.push(StateItem::new(StateKind::Config, name, detail)),
+                    None => self.leave(StateKind::Config, name, detail),
                 }
             }
         }
-        if is_given {
+        self.differ(ChoiceKind::Configs, self.options.copy_configs, settable);
+        if self.options.copies_configs() {
             target::set_configs(kafka, &known.topics, true).await?;
         }
         Ok(())
@@ -108,9 +132,10 @@ impl Context<'_> {
         config: &MirrorConfig,
     ) -> Result<AclDifferences> {
         let topics = BTreeSet::from_iter(self.report.topics.iter().map(Str::from));
+        let is_given = self.options.has(StoredOption::CopyAcls);
         let found = match acls::compare(&self.tarn, kafka, config, &topics).await? {
             AclComparison::Compared(found) => found,
-            AclComparison::NotCompared(reason) if self.options.copy_acls => {
+            AclComparison::NotCompared(reason) if is_given => {
                 let message = format!("--copy-acls cannot compare the ACLs: {reason}");
                 return Err(AdminError::Precondition(message));
             }
@@ -120,20 +145,17 @@ impl Context<'_> {
                 return Ok(AclDifferences::default());
             }
         };
-        let is_given = self.options.copy_acls;
-        for acl in &found.only_on_tarn {
-            let detail = format!("only Tarn has {acl}");
-            let hint = "--copy-acls creates it on Kafka";
-            let consent = Consent { is_given, hint };
-            self.differ(StateKind::Acl, &acl.resource_name, &detail, consent);
+        let mut items = Vec::new();
+        for (side, acls) in [
+            ("Tarn", &found.only_on_tarn),
+            ("Kafka", &found.only_on_kafka),
+        ] {
+            for acl in acls {
+                let detail = format!("only {side} has {acl}");
+                items.push(StateItem::new(StateKind::Acl, &acl.resource_name, detail));
+            }
         }
-        for acl in &found.only_on_kafka {
-            let detail = format!("only Kafka has {acl}");
-            let hint = "Kafka keeps it, and the mirror will copy it to Tarn, unless --copy-acls \
-                        deletes it";
-            let consent = Consent { is_given, hint };
-            self.differ(StateKind::Acl, &acl.resource_name, &detail, consent);
-        }
+        self.differ(ChoiceKind::Acls, self.options.copy_acls, items);
         if !is_given || found.is_empty() {
             return Ok(AclDifferences::default());
         }
@@ -142,21 +164,14 @@ impl Context<'_> {
     }
 }
 
-#[derive(Clone, Copy)]
-struct Consent {
-    is_given: bool,
-    /// How to give it.
-    hint: &'static str,
-}
-
 /// Fails if Kafka would soon remove records that are about to be copied, or whose originals are
 /// about to be truncated, although Tarn would keep them.
-pub(crate) async fn check_removal(lanes: &Lanes, known: &Arc<Known>, resumes: bool) -> Result<()> {
+pub(crate) async fn check_removal(lanes: &Lanes, known: &Arc<Known>) -> Result<()> {
     let check = lanes.each(|lane| {
         let known = known.clone();
         async move {
             let partitions = Vec::from_iter(&lane.partitions);
-            check_partitions(partitions, &lane.tarn, &known, resumes).await
+            check_partitions(partitions, &lane.tarn, &known).await
         }
     });
     check.await.map(drop)
@@ -167,10 +182,11 @@ pub(crate) async fn check_partitions(
     mut at_risk: Vec<&Partition>,
     tarn: &Brokers,
     known: &Known,
-    resumes: bool,
 ) -> Result<()> {
     at_risk.retain(|partition| {
-        !known.topics[&partition.key.0].removals.is_empty() && (resumes || partition.is_behind())
+        let topic = &known.topics[&partition.key.0];
+        let is_at_stake = !topic.is_new || partition.is_behind();
+        !topic.removals.is_empty() && is_at_stake && partition.course != Course::KeepKafkas
     });
     let timestamps = overlap(
         at_risk

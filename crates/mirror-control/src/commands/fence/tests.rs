@@ -53,7 +53,6 @@ fn begin_failback(image: &Image) -> Vec<Record> {
         keep_offsets: None,
         options: 0,
         differences: 0,
-        may_alter: true,
         now_ms: 1,
     };
     step.decide(image).unwrap()
