@@ -33,8 +33,6 @@ pub struct ClusterPlan {
     pub twice: Vec<TopicRecords>,
     /// A group without a row neither repeats nor skips records.
     pub groups: Vec<GroupBounds>,
-    /// One row for each topic that is not compacted.
-    pub stale_keys: Vec<StaleKeys>,
     /// `None` if nothing is appended, or if the free space is unknown.
     pub space: Option<Space>,
     /// `None` if there is no estimate.
@@ -134,15 +132,6 @@ pub struct GroupBounds {
     pub skips: Option<i64>,
     /// The part of `skips` that applies only if the group starts to read on Tarn.
     pub skips_if_started: i64,
-}
-
-/// The keys of a topic for which an appended record follows a newer record.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct StaleKeys {
-    /// The topic.
-    pub topic: String,
-    /// How many.
-    pub keys: i64,
 }
 
 /// The disk space that the appended records need, with all replicas.

@@ -1,13 +1,14 @@
 //! Returns what a mistake has removed from topics to the source, or after a failover to Tarn's own
-//! topics, while applications keep writing to them (docs/restore.md).
+//! topics (docs/restore.md). No synced group may get a record of a log twice or after a newer one
+//! without consent (`repeats.rs`), and nobody else may write a table (`tables.rs`).
 //!
 //! The tool keeps no state. The checkpoints are committed offsets of a staging topic on Tarn. After
 //! a kill, the same command continues the undo. The plan changes no topic. A run has these steps:
 //!
 //! 1. Put the records into a staging topic, by a restore or as a snapshot of the mirror topic.
-//!    Measure the restored logs (`loads.rs`), and store the checkpoints
-//!    (`staging.rs`). A kill leaves the target unchanged. The next run replaces a staging topic
-//!    that has no checkpoints.
+//!    Measure the restored logs (`loads.rs`), repeat the checks of the plan, and store the
+//!    checkpoints (`staging.rs`). A kill leaves the target unchanged. The next run replaces a
+//!    staging topic that has no checkpoints.
 //! 2. Check the staged records against the target's limits (`limits.rs`), and tell the brokers of
 //!    the undo (`marks.rs`). Give each lost topic its partitions and configs on the target
 //!    (`target.rs`). A kill leaves some of these changes, and none of the lost records.
@@ -15,9 +16,10 @@
 //!    moved.
 //! 4. Pause the compaction of each compacted topic, and suspend its size limit (`compaction.rs`).
 //!    **After a kill from here to step 7, both stay so until the undo is finished or abandoned.**
-//! 5. Append the records (`copy.rs`). A kill leaves some of them on the target, where consumers
-//!    read them. **In a compacted topic, a kill can leave an old value after a producer's newer
-//!    one,** until the next run appends the newer one again.
+//! 5. Append the records (`copy.rs`), and stop at another producer's record where that does harm.
+//!    A kill leaves some of them on the target, where consumers read them. **In a compacted topic,
+//!    a kill can leave an old value after a producer's newer one,** until the next run appends the
+//!    newer one again.
 //! 6. Move groups past the returned records that they had read, wait for a retention check that may
 //!    delete them (`retention.rs`), check that the target still has the copy, and store the
 //!    checkpoints as verified. After a kill before that, the next run repeats steps 2 to 6, and a
@@ -61,9 +63,9 @@ use tarn_wire::messages::MirrorArchiveRequest;
 
 pub use self::checkpoint::Mistake;
 use self::checks::reconfiguration::Effects;
-use self::checks::{limits, permissions, reconfiguration, retention};
+use self::checks::{limits, permissions, reconfiguration, repeats, retention, tables};
 use self::context::{
-    Context, Displaced, Loads, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name,
+    Context, Displaced, Ends, Loads, STAGING_PREFIX, Step, TopicUndo, read_stored, staging_name,
 };
 pub use self::context::{UndoOptions, UndoScope};
 use self::obstacle::Obstacle;
@@ -73,10 +75,10 @@ pub use self::report::warnings::Warnings;
 pub use self::run::abandon::{AbandonReport, AbandonedTopic, Abandonment, plan_abandonment};
 use self::run::compaction::Consent;
 use self::run::groups::{Readers, Review};
-use self::run::{claim, compaction, copy, groups, marks, staging, target};
+use self::run::{claim, compaction, copy, marks, staging, target};
 use self::survey::loads::Sizes;
+use self::survey::selection::{self, Standing};
 use self::survey::topics::Survey;
-use self::survey::{replay, selection};
 use crate::copy::groups::Groups;
 use crate::copy::target::{Creations, validate_creation, weaker_topics};
 
@@ -93,6 +95,8 @@ pub struct Undo<'a> {
     displaced: Displaced,
     creations: Creations,
     readers: Readers,
+    /// The log ends of the tables in the plan.
+    table_ends: Ends,
     /// The topics whose undo the brokers have reported as unfinished.
     reported: BTreeSet<Str>,
     report: UndoReport,
@@ -134,7 +138,10 @@ pub async fn plan<'a>(
             .unwrap_or_else(|| row.source_bootstrap.clone());
         Some(target::connect(&report.target, &options, &row).await?)
     };
-    let context = Context::new(admin, mirror, &options, names, &stored, source);
+    let mut context = Context::new(admin, mirror, &options, names, &stored, source);
+    if let Standing::DeletedOnTarn(times) | Standing::Retired(times) = &selection.standing {
+        context.last_points_ms.clone_from(times);
+    }
     marks::check_continuable(&context, names).await?;
     let (config, has_archive) = read_config(admin, mirror).await?;
     let mut survey = Survey::new(&context, &description, &selection, &config, has_archive).await?;
@@ -142,8 +149,8 @@ pub async fn plan<'a>(
     if let Some(denial) = denial.filter(|_| !found.topics.is_empty()) {
         return Err(denial);
     }
-    checks::tables::check_partitions(&context, &found.topics).await?;
-    checks::tables::check_transactions(&context, &found.topics).await?;
+    tables::check_partitions(&context, &found.topics).await?;
+    let table_ends = tables::check_writers(&context, &found.topics, &Ends::new()).await?;
     if let Some(topic) = found.topics.iter().find(|it| abandoned.contains(&it.name)) {
         return Err(Obstacle::KeptStaging.error(mirror, &topic.name));
     }
@@ -162,6 +169,7 @@ pub async fn plan<'a>(
         displaced: Displaced::new(),
         creations: Creations::default(),
         readers,
+        table_ends,
         reported,
         report,
     };
@@ -210,11 +218,10 @@ impl Undo<'_> {
             .readers
             .review(context, &self.topics, Review::Plan)
             .await?;
-        let moves = &report.groups;
-        let check = permissions::check(context, &self.topics, &current, &self.readers, moves);
+        let check = permissions::check(context, &self.topics, &current, &report.groups);
         Box::pin(check).await?;
         report.announce(&self.topics, &context.options);
-        replay::add_to(&mut report.plan, context, &self.topics, &self.readers).await?;
+
         let unchecked = limits::check(context, &self.topics, &lacking, loads)?;
         report.plan.unchecked.extend(unchecked);
         let mut plan = std::mem::take(&mut report.plan);
@@ -289,11 +296,7 @@ impl Undo<'_> {
     async fn stage(&mut self) -> Result<()> {
         let needs_check = self.topics.iter().any(TopicUndo::awaits_restore);
         staging::stage(&self.context, &mut self.topics, self.restore.take()).await?;
-        // A producer can have created a lost topic since the plan.
-        let mut outcome = checks::tables::check_partitions(&self.context, &self.topics).await;
-        if outcome.is_ok() && needs_check {
-            outcome = Box::pin(self.measure_restored()).await;
-        }
+        let outcome = Box::pin(self.check_staged(needs_check)).await;
         let context = &self.context;
         if let Err(error) = outcome {
             // If this fails, the next undo deletes the staging topics.
@@ -308,12 +311,27 @@ impl Undo<'_> {
         Ok(())
     }
 
-    /// Fails if the undo would fill a disk of the target.
-    async fn measure_restored(&mut self) -> Result<()> {
-        let lacking = target::compare(&self.context, &self.config, &self.topics).await?;
-        self.loads = self.sizes(true).measure(&lacking, false).await?;
-        let (sizes, mut unused_plan) = (self.sizes(true), ClusterPlan::default());
-        sizes.add_to(&mut unused_plan, &lacking, &self.loads).await
+    /// Repeats the checks that applications can have outdated since the plan. If records `are_new`
+    /// from the archive, it also fails if they exceed a size limit or a disk of the target.
+    async fn check_staged(&mut self, are_new: bool) -> Result<()> {
+        let (context, topics) = (&self.context, &self.topics);
+        tables::check_partitions(context, topics).await?;
+        if are_new {
+            let mut lacking = target::compare(context, &self.config, topics).await?;
+            self.loads = self.sizes(true).measure(&lacking, false).await?;
+            let (sizes, mut unused_plan) = (self.sizes(true), ClusterPlan::default());
+            sizes
+                .add_to(&mut unused_plan, &lacking, &self.loads)
+                .await?;
+            let loads = &self.loads;
+            reconfiguration::withhold(context, topics, loads, &mut lacking, &self.effects).await?;
+            retention::check(context, topics, &lacking, loads).await?;
+        }
+        tables::check_writers(context, topics, &self.table_ends).await?;
+        self.readers
+            .review(context, topics, Review::Plan)
+            .await
+            .map(drop)
     }
 
     async fn run_steps(&mut self) -> Result<()> {
@@ -343,26 +361,31 @@ impl Undo<'_> {
             .await?;
         marks::store_beginnings(context, topics).await?;
         let configs = target::read_configs(context).await?;
-        let mut tables = Vec::new();
+        let mut paused = Vec::new();
         let mut in_doubt = Vec::new();
         for topic in topics
             .iter()
             .filter(|it| it.task.is_table && it.step == Step::Staged)
         {
-            tables.push(topic.name.clone());
+            paused.push(topic.name.clone());
             let is_limited = configs.get(&topic.name).is_some_and(compaction::suspends);
             if is_limited && topic.task.extent.awaits_retention {
                 in_doubt.push(topic.name.clone());
             }
         }
-        compaction::pause(context, &tables).await?;
-        copy::run(context, topics, &rules, loads, &self.displaced).await?;
-        let mut effects = self
-            .readers
-            .review(context, topics, Review::AfterCopy)
-            .await?;
-        groups::merge(&mut effects, &self.report.groups);
-        self.report.groups = effects;
+        compaction::pause(context, &paused).await?;
+        let mut guarded = self.readers.guarded.clone();
+        guarded.append(&mut self.table_ends);
+        let copied = copy::run(context, topics, &rules, loads, &self.displaced, &guarded).await;
+        // A copy that a guard has stopped moves the groups too, because they may be started next.
+        if matches!(copied, Ok(()) | Err(AdminError::NotReached(_))) {
+            self.report.groups = self
+                .readers
+                .review(context, topics, Review::AfterCopy)
+                .await?;
+        }
+        copied?;
+        repeats::confirm(&self.report.groups)?;
         // The retention check must see the real size limit. Step 7 reports a topic that exceeds it.
         let displaced = &self.displaced;
         let consent = Consent { topics, displaced };

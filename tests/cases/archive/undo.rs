@@ -241,7 +241,8 @@ fn an_interrupted_undo_needs_no_archive_and_writes_nothing_twice() {
     await_offset(&tarn.cluster(), group, topic, 2_000);
     source.call("delete_topic", json!({"topic": topic}));
 
-    let undo = offered(at, &[topic]);
+    // The group may have read more than its last synced offset shows.
+    let undo = offered(at, &[topic]).replace("--yes", "--accept-repeats --yes");
     await_output(
         at,
         "status m",
@@ -371,6 +372,8 @@ fn a_restore_since_a_time_has_the_last_records_and_the_earlier_configs() {
     assert_eq!(values(here, copy, ""), numbered("old", 0..200));
     await_config(here, copy, "segment.ms", "604800000");
     await_offset(here, &format!("restore.{group}"), copy, 150);
+    fails(at, &undo, "gets up to 150 records");
+    let undo = format!("{undo} --accept-repeats");
     succeeds(at, &undo);
     assert_eq!(values(source, topic, ""), numbered("old", 0..200));
     // Only the offset in the restore point before the mistake counts as read.

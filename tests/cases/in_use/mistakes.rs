@@ -27,6 +27,7 @@ pub(super) fn run(plan: &Plan) {
         passed(operator.await_health(&mut scene));
     }
     passed(scene.judge(&operator.bounds));
+    passed(operator.judge_order(&scene.users.applications.ledger));
     scene.await_standby();
     passed(operator.await_health(&mut scene));
     scene.fixture.check_tarn();

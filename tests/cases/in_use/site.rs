@@ -390,6 +390,14 @@ impl Site {
         member
     }
 
+    pub(super) fn leave(&self, group: &str, member: &Member) {
+        let fields = json!({"GroupId": group, "MemberId": member.id});
+        self.until(&format!("lets a member leave {group}"), || {
+            let coordinator = self.coordinator(GROUP, group)?;
+            coordinator.request("LeaveGroup", 1, &fields)
+        });
+    }
+
     pub(super) fn commit(&self, group: &str, member: Option<&Member>, topic: &str, offset: i64) {
         let topics = json!([{"Name": topic, "Partitions": [{"CommittedOffset": offset}]}]);
         let mut fields = json!({"GroupId": group, "Topics": topics});

@@ -197,14 +197,6 @@ impl ClusterPlan {
         let harm = |row: &GroupBounds| (row.skips.is_none(), row.skips_as_it_is(), row.repeats);
         let groups = largest_first(&self.groups, harm);
         lines.section(groups, GroupBounds::sentence);
-        let stale_keys = largest_first(&self.stale_keys, |row| row.keys);
-        lines.section(stale_keys, |row| {
-            format!(
-                "Stale keys in {}: an older record follows a newer one for up to {}",
-                row.topic,
-                count(row.keys, "key")
-            )
-        });
     }
 }
 
@@ -226,7 +218,7 @@ fn by_topic(rows: &[TopicRecords], rows_max: usize) -> Option<String> {
 pub(super) mod tests {
     use serde_json::json;
 
-    use super::super::{StaleKeys, TimeEstimate};
+    use super::super::TimeEstimate;
     use super::*;
 
     fn records(topic: &str, records: i64) -> TopicRecords {
@@ -258,10 +250,6 @@ pub(super) mod tests {
             truncates: vec![records("orders", 8)],
             twice: vec![records("audit", 1), records("orders", 3)],
             groups: vec![group("idle", [3, 3, 3]), group("a\nb", [0, 1, 0])],
-            stale_keys: vec![StaleKeys {
-                topic: "orders".into(),
-                keys: 2,
-            }],
             space: Some(Space {
                 bytes: 2_700,
                 broker: 2,
@@ -301,7 +289,6 @@ pub(super) mod tests {
             "Group a b in orders: can skip up to 1 record.",
             "Group idle in orders: can repeat up to 3 records, and skip up to 3 records if it \
              starts to read on Tarn.",
-            "Stale keys in orders: an older record follows a newer one for up to 2 keys.",
             "Space: about 2700 bytes with all replicas. The disk with the least room is on broker \
              2, needs 900 bytes and has 5000 bytes free.",
             "Time: about 1m01s, at some rate.",
@@ -320,7 +307,6 @@ pub(super) mod tests {
         assert_eq!(plan["replaces"], replaced);
         assert_eq!(plan["deletes"][0]["records"], 5);
         assert_eq!(plan["groups"][0]["skipsIfStarted"], 3);
-        assert_eq!(plan["staleKeys"], json!([{"topic": "orders", "keys": 2}]));
         assert_eq!(json!(ClusterPlan::default()).get("command"), None);
     }
 

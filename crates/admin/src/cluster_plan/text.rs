@@ -157,12 +157,6 @@ impl ClusterPlan {
         if let Some(effect) = self.group_effect("repeat", |row| row.repeats) {
             lines.push(format!("{effect}."));
         }
-        let stale_keys = self.stale_keys.iter();
-        if let Some(keys) = amount(stale_keys.map(|row| (row.topic.as_str(), row.keys)), "key") {
-            lines.push(format!(
-                "An older record follows a newer one for up to {keys}."
-            ));
-        }
         lines
     }
 
@@ -202,7 +196,6 @@ mod tests {
             "Group a b can skip up to 1 record in orders.",
             "Group idle can skip up to 3 records in orders if started on Tarn.",
             "Group idle can repeat up to 3 records in orders.",
-            "An older record follows a newer one for up to 2 keys in orders.",
             "Not checked: a quota.",
             "A note of two lines.",
             "Time: about 1m01s. --full shows the whole plan.",

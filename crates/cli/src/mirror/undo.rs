@@ -15,9 +15,10 @@ use crate::{properties, render};
 /// Return deleted records or a deleted topic to the source.
 ///
 /// The records are appended to the original topics, and get new offsets. After a failover they go
-/// to Tarn's topics. Producers can keep running, but groups may then read all returned records
-/// again, after the newer ones. The plan has their numbers, and --yes accepts them. Without a time,
-/// it undoes what the status reports.
+/// to Tarn's topics. Stop the producers, let the consumers read to the end, and stop them too. The
+/// undo is rejected if a synced group could read a record twice or end with an older value, and
+/// while an application writes to a compacted topic. Without a time, it undoes what the status
+/// reports.
 /// After an interruption, run it again. --timeout is how long a failing request is retried.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -41,6 +42,10 @@ pub(super) struct Undo {
     /// Continue although retention or compaction will remove records.
     #[arg(long)]
     accept_removal: bool,
+    /// Continue although groups can read records twice, or after newer ones. It does not apply to
+    /// a compacted topic.
+    #[arg(long)]
+    accept_repeats: bool,
     /// Repeat an abandoned undo, and leave out open transactions and records that are unavailable.
     /// With --since and named topics, data whose deletion was accepted returns too. A compacted
     /// topic returns even if it was recreated with another partition count, or if its loss is older
@@ -49,7 +54,7 @@ pub(super) struct Undo {
     force: bool,
     /// Give up an unfinished undo. What it has appended stays, and compaction resumes. With
     /// --force, a source that does not respond is left out.
-    #[arg(long, conflicts_with_all = ["since", "accept_removal"])]
+    #[arg(long, conflicts_with_all = ["since", "accept_removal", "accept_repeats"])]
     abandon: bool,
     #[command(flatten)]
     confirm: Confirm,
@@ -92,6 +97,7 @@ impl Session<'_> {
             allowed_addresses: Vec::new(),
             retry_limit: self.step_limit(),
             accept_removal: arguments.accept_removal,
+            accept_repeats: arguments.accept_repeats,
             force: arguments.force,
         };
         let topics = arguments.target.topics()?;
@@ -132,7 +138,7 @@ impl Session<'_> {
             .await;
         let report = undo.report();
         self.warn_of_undo(&report, &warnings);
-        let mut text = report.result_text(&plan, layout);
+        let mut text = report.result_text(layout);
         if report.verified {
             text += &render::undo::tables(&report, layout);
         }

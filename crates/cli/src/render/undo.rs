@@ -42,10 +42,7 @@ pub(crate) fn tables(report: &UndoReport, layout: Layout) -> String {
             row.topic.clone(),
             row.partition.to_string(),
             number(row.new_offset),
-            match row.read_again == row.read_again_max {
-                true => number(row.read_again),
-                false => format!("{} to {}", row.read_again, row.read_again_max),
-            },
+            number(row.read_again_max),
             number(row.unread),
             if row.may_miss { "yes" } else { "no" }.to_owned(),
         ]
@@ -55,7 +52,7 @@ pub(crate) fn tables(report: &UndoReport, layout: Layout) -> String {
         "TOPIC",
         "PARTITION",
         "MOVED-TO",
-        "READS-AGAIN",
+        "MAX-REPEATS",
         "MAX-UNREAD",
         "MAY-MISS",
     ];

@@ -1,7 +1,7 @@
 //! Mistakes and intended deletions on a Kafka in use, which an operator answers as advised.
 
 use tarn_model::in_use::Topic;
-use tarn_model::in_use::mistakes::{Change, Event};
+use tarn_model::in_use::mistakes::{Change, Event, Feature};
 use tarn_model::returns::mistakes::Plan;
 use tarn_model::scratch;
 
@@ -40,4 +40,23 @@ fn a_recreated_topic_at_its_size_limit_loses_newer_records_only_with_consent() {
 fn a_table_that_loses_its_policy_gets_back_its_old_keys_and_keeps_its_new_values() {
     let event = Event::mistake(Change::LoseCleanupPolicy, Topic::Prices);
     check(&Plan::script([event]));
+}
+
+#[test]
+fn running_groups_get_no_record_twice_or_late_unless_the_operator_has_chosen_that() {
+    let mut event = Event::mistake(Change::DeleteRecords(50), Topic::Orders);
+    event.pause_ms = 10_000;
+    let mut plan = Plan::script([event]);
+    plan.setting.point_interval_ms = 1_000;
+    plan.features.remove(&Feature::WritesDuringUndo);
+    plan.features.insert(Feature::RunningGroup);
+    let steps = check(&plan);
+    assert!(steps.contains("The applications stop"), "{steps}");
+    let mut commands = steps
+        .lines()
+        .filter(|line| line.contains("$ tarn mirror undo"));
+    assert!(
+        commands.all(|line| !line.contains("--accept-repeats")),
+        "{steps}"
+    );
 }

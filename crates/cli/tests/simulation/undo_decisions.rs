@@ -647,3 +647,69 @@ fn a_topic_that_both_clusters_have_deleted_returns_to_the_source_from_the_archiv
         assert_eq!(undo["verified"], true);
     });
 }
+
+#[test]
+fn a_plan_asks_for_each_restore_point_once_and_not_for_each_topic() {
+    let each = |line: &str| {
+        let lines = (0..40).map(|number| line.replace("TOPIC", &format!("t{number}")));
+        Vec::from_iter(lines).join("\n")
+    };
+    let script = format!(
+        "{CREATE} --set mirror.archive.point.interval.ms=10000
+        {}
+        run add m --all
+        settle
+        {}
+        await deletion
+        B limit-plans 20 undo m --all --since 5m --dry-run",
+        each("A create TOPIC\nA write TOPIC 0"),
+        each("A purge TOPIC 1")
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
+/// The second deletion follows the plan of the undo, and precedes its end.
+#[test]
+fn a_deletion_during_an_undo_is_still_reported_after_a_restart() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A write t 0
+        A write t 1
+        run add m t
+        settle
+        A delete-records 1
+        await deletion
+        kill-at-produce 2 undo m t --yes
+        A delete-records 2
+        settle
+        run undo m t --yes
+        A expect-distinct t 1
+        settle
+        {RESTART}
+        await deletion
+        run undo m t --yes
+        A expect-distinct t 2
+        await healthy"
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}
+
+#[test]
+fn the_report_at_the_resume_of_an_undone_topic_ends_without_a_second_copy() {
+    let script = format!(
+        "{CREATE} {ARCHIVE}
+        A write t 0
+        run add m t
+        settle
+        run pause m t
+        A delete-records 1
+        settle
+        run undo m t --yes
+        run resume m t
+        await deletion
+        run undo m t --yes
+        A expect-distinct t 1
+        await healthy"
+    );
+    judge_script(&script, |printed| assert!(printed.is_empty()));
+}

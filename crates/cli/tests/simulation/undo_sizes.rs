@@ -70,6 +70,34 @@ fn a_table_needs_room_for_one_value_of_each_key() {
     judge_script(&script, |printed| assert_exits(&printed[0], 0, ""));
 }
 
+/// The table comes from the archive, so only the run can measure its last values.
+#[test]
+fn an_archived_table_needs_room_for_its_last_values_before_the_first_change() {
+    let versions = "A write t 0\n".repeat(30);
+    for (newer_bytes, code, words) in [(10, 0, "fit its retention.bytes"), (900, 1, "displace")] {
+        let script = format!(
+            "{CREATE}
+            A set-policy t compact,delete
+            {versions}
+            A limit-size t 1000
+            run add m t
+            settle
+            A delete-records 30
+            A write-padded t {newer_bytes}
+            await deletion
+            print-json undo m t --since 5m --yes
+            A expect-compaction resumed
+            A expect-distinct t {}
+            print undo m t --abandon --dry-run",
+            2 - code
+        );
+        judge_script(&script, |printed| {
+            assert_exits(&printed[0], code, words);
+            assert_exits(&printed[1], 0, "No unfinished undo");
+        });
+    }
+}
+
 #[test]
 fn no_advice_sets_a_limit_that_would_delete_the_returned_records_again() {
     for (policy, limit, advice) in [

@@ -43,7 +43,6 @@ fn a_table_returns_to_other_partitions_only_by_force() {
         A write-to-partition 1
         run add m t
         settle
-        mark
         settle
         A delete t
         A create t
@@ -53,7 +52,6 @@ fn a_table_returns_to_other_partitions_only_by_force() {
         print undo m t --dry-run
         print-json undo m t --yes
         A expect-compaction resumed
-        run restore m t --to $MARK
         A grow 3
         A delete-records 1
         print undo m t --dry-run
@@ -65,12 +63,39 @@ fn a_table_returns_to_other_partitions_only_by_force() {
         };
         assert_ends(empty, 0, &["grow it to 2 partitions"]);
         for rejected in [fewer, run, more] {
-            let remedies = ["other partitions", "mirror restore m t --to", "--force"];
+            let remedies = ["other partitions", "mirror restore m t --since", "--force"];
             assert_ends(rejected, 1, &remedies);
             assert!(!rejected.text.contains("elete the"), "{}", rejected.text);
         }
         assert_ends(forced, 0, &["a key can be in two partitions"]);
         assert_eq!(report(forced)["partitions"][1]["records"], 1);
+    });
+}
+
+/// The points are a minute apart, so none from before the deletion has the last value of the key 0.
+#[test]
+fn the_remedy_for_a_rejected_table_has_its_last_values() {
+    let script = format!(
+        "{CREATE}
+        A set-policy t compact
+        A write t 0
+        run add m t
+        settle
+        A write t 0
+        A write t 1
+        B expect-values 0=2 1=3
+        A delete t
+        A create t
+        A grow 2
+        await deletion
+        print undo m t --dry-run
+        B follow-restore undo m t --dry-run
+        B expect-distinct restore.t 3
+        run accept m t --yes
+        await healthy"
+    );
+    judge_script(&script, |printed| {
+        assert_ends(&printed[0], 1, &["other partitions", "tarn mirror accept"]);
     });
 }
 
@@ -130,7 +155,7 @@ fn a_table_that_has_had_no_record_since_its_loss_returns_at_any_time() {
 }
 
 #[test]
-fn a_table_returns_under_short_transactions_and_not_under_long_ones() {
+fn no_option_lets_a_table_return_under_an_open_transaction() {
     for (mistake, undo) in [
         ("A delete-records 2", "undo m t"),
         ("A delete t\nA create t", "undo m t"),
@@ -142,16 +167,18 @@ fn a_table_returns_under_short_transactions_and_not_under_long_ones() {
             settle
             A begin-long-transaction
             print {undo} --dry-run
-            print-json {undo} --force --yes
+            print-json {undo} --force --accept-repeats --yes
             A expect-compaction resumed
             A abort-long-transaction
             settle
             A leave-open t
+            print-json {undo} --yes
+            settle
             run {undo} --yes
             A expect-values 0=1 1=2"
         );
         judge_script(&script, |printed| {
-            assert_eq!(printed.len(), 2);
+            assert_eq!(printed.len(), 3);
             for rejected in printed {
                 assert_ends(rejected, 1, &["t-0", "Stop its producer"]);
             }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tarn_admin::brokers::{Brokers, Key, Offsets, Result, label};
-use tarn_admin::{Admin, AdminError};
+use tarn_admin::{Admin, AdminError, utc_ms};
 use tarn_client::{Bound, Cluster, Retention};
 use tarn_mirror_model::archive::{UNDO_GROUP_PREFIX, UNDO_TOPIC_PREFIX};
+use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_security::ClientSecurity;
 use tarn_wire::Str;
 
@@ -49,6 +50,8 @@ pub struct UndoOptions {
     pub retry_limit: Duration,
     /// Whether to continue although retention or compaction will remove records.
     pub accept_removal: bool,
+    /// Whether groups may read records of a log twice, or after newer ones.
+    pub accept_repeats: bool,
     /// Whether to repeat an abandoned undo, and to leave out open transactions and unavailable
     /// records.
     pub force: bool,
@@ -93,6 +96,8 @@ pub(crate) struct TopicUndo {
     pub(crate) name: Str,
     pub(crate) task: Task,
     pub(crate) step: Step,
+    /// An earlier run has begun it.
+    pub(crate) is_resumed: bool,
     pub(crate) partitions: Vec<CopyState>,
 }
 
@@ -107,6 +112,7 @@ impl TopicUndo {
             name: name.clone(),
             task,
             step,
+            is_resumed: true,
             partitions: checkpoints.into_iter().map(|it| it.state).collect(),
         }
     }
@@ -121,6 +127,15 @@ impl TopicUndo {
         match self.step {
             Step::Planned => key.clone(),
             Step::Staged | Step::Verified => staging_key(key),
+        }
+    }
+
+    /// The restore point from which its records come. `None` if they are on the mirror topic.
+    pub(crate) fn point_ms(&self) -> Option<i64> {
+        match self.task.mistake {
+            Mistake::Deletion { since_ms } => since_ms,
+            Mistake::BadValues { point_ms } => Some(point_ms),
+            Mistake::LostTopic => self.task.restored_since_ms.or(self.task.last_point_ms),
         }
     }
 
@@ -152,6 +167,9 @@ impl TopicUndo {
 /// The log start offset and the high watermark of each partition.
 pub(crate) type Logs = BTreeMap<Key, Range<i64>>;
 
+/// The partitions that only the undo may write, each with its log end before this run's copy.
+pub(crate) type Ends = BTreeMap<Key, i64>;
+
 /// What remains to be appended to each partition of the unverified topics.
 pub(crate) type Loads = BTreeMap<Key, Load>;
 
@@ -171,6 +189,8 @@ pub(crate) struct Context<'a> {
     pub(crate) group: Str,
     /// Those on which the plan is based.
     pub(crate) stored: Offsets,
+    /// The time of the last restore point of each selected topic that was deleted on Tarn.
+    pub(crate) last_points_ms: BTreeMap<String, i64>,
 }
 
 fn group_of(mirror: &str) -> Str {
@@ -219,7 +239,30 @@ impl<'a> Context<'a> {
             target,
             group: group_of(mirror),
             stored: stored.clone(),
+            last_points_ms: BTreeMap::new(),
         }
+    }
+
+    /// The other way to the records of these topics, for an undo that is rejected.
+    pub(crate) fn restore_advice(&self, topics: &[&TopicUndo]) -> String {
+        let names = topics.iter().map(|topic| topic.name.as_str());
+        let times = topics
+            .iter()
+            .map(|it| it.point_ms().unwrap_or(it.task.planned_ms));
+        let since = utc_ms(times.min().unwrap_or(0));
+        let restore = Command::mirror(Subcommand::Restore, &self.mirror).on_topics(names.clone());
+        let (what, restore) = match names.filter_map(|it| self.last_points_ms.get(it)).min() {
+            Some(last_ms) => (
+                "the last restore point",
+                restore.option("--to", &utc_ms(*last_ms)),
+            ),
+            None => ("all that Tarn has", restore),
+        };
+        format!(
+            "Or restore {what} into a new topic, if the mirror has an archive: {}\nAfter a \
+             restore, tarn mirror accept ends the report of the deletion.",
+            restore.since(&since)
+        )
     }
 
     /// The partitions that the target has of these topics.

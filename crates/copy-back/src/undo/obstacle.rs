@@ -121,6 +121,15 @@ impl Obstacle {
     }
 }
 
+/// Stops a copy that must be the only writer of its partition.
+pub(crate) fn foreign_write(key: &Key) -> AdminError {
+    AdminError::NotReached(format!(
+        "The undo has stopped, because an application is writing to {}. Stop its producer, and run \
+         the command again",
+        label(key)
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::Obstacle::*;

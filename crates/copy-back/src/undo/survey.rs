@@ -4,8 +4,6 @@ pub(crate) mod expiry;
 pub(crate) mod loads;
 pub(crate) mod losses;
 pub(crate) mod remains;
-pub(crate) mod replay;
 pub(crate) mod selection;
-pub(crate) mod stale_keys;
 pub(crate) mod tally;
 pub(crate) mod topics;

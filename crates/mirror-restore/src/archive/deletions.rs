@@ -86,16 +86,22 @@ impl Deletion {
             && image.topic_by_id(&self.topic_id).is_some()
     }
 
+    fn event(&self, mirror: &Str, topic: &Str, time_ms: i64) -> Event {
+        let event = Event::of_topic(mirror, topic, EventKind::Deletion, self.text(mirror, topic));
+        let effect = Effect::new(Act::ReportDeletion, "").count(topic, self.first_ms);
+        event.with_effect(effect).dated(time_ms).warning()
+    }
+
     pub(super) fn text(&self, mirror: &str, topic: &str) -> String {
         let time = point_time(undo_since_ms(self.first_ms));
         let command = |subcommand| Command::mirror(subcommand, mirror).on_topics([topic]);
         format!(
             "at least {} deleted that the topic's {kept_by} would have kept. To see what an undo \
-             would return: {undo} or, for a copy without later records: {restore}",
+             would return: {undo} or, for a copy on this cluster: {restore}",
             tarn_mirror_model::words::subject(self.offsets, "offset", ["was", "were"]),
             kept_by = self.kept_by.words(),
             undo = command(Subcommand::Undo).since(&time),
-            restore = command(Subcommand::Restore).option("--to", &time)
+            restore = command(Subcommand::Restore).since(&time)
         )
     }
 }
@@ -520,10 +526,14 @@ impl Archive {
     /// Serves [`tarn_mirror_model::archive::ArchiveAction::Undone`].
     pub(super) fn note_undone(&self, caller: &Caller, request: &MirrorArchiveRequest) {
         let mirror = &request.mirror_name;
+        let mut later = Vec::new();
         self.deletions.lock().retain(|(of, topic), deletion| {
-            let is_covered =
-                request.since_ms <= deletion.first_ms && deletion.last_ms <= request.time_ms;
-            !(of == mirror && is_covered && request.topics.contains(topic))
+            let is_undone = of == mirror
+                && request.topics.contains(topic)
+                && request.since_ms <= deletion.first_ms;
+            let has_continued = is_undone && deletion.last_ms > request.time_ms;
+            later.extend(has_continued.then(|| deletion.event(mirror, topic, deletion.last_ms)));
+            !is_undone || has_continued
         });
         self.recorded.lock().retain(|it| {
             let is_covered = it.is_undone(&(request.since_ms..=request.time_ms));
@@ -538,6 +548,10 @@ impl Archive {
                 let effect = Effect::new(Act::FinishUndo, &author).count(topic, since_ms);
                 self.history.record(event.with_effect(effect));
             }
+        }
+        // That event ends all earlier ones, although the undo covers nothing from after its plan.
+        for event in later {
+            self.history.record(event);
         }
     }
 
@@ -632,16 +646,8 @@ impl Archive {
         this.ends.insert(name.partition, suspect.offsets.end);
         let mut all = self.deletions.lock();
         all.retain(|(mirror, _), it| it.is_open(&image, mirror, now_ms));
-        let event = Event::of_topic(
-            &name.mirror,
-            &name.topic,
-            EventKind::Deletion,
-            this.text(&name.mirror, &name.topic),
-        );
-        let effect = Effect::new(Act::ReportDeletion, "").count(&name.topic, this.first_ms);
-        let event = event.with_effect(effect);
         // An undo begins before this time, and the judgement can have waited.
-        let event = event.dated(suspect.noticed_ms).warning();
+        let event = this.event(&name.mirror, &name.topic, suspect.noticed_ms);
         match all.get_mut(&(name.mirror.clone(), name.topic.clone())) {
             Some(known) => {
                 known.last_ms = now_ms;

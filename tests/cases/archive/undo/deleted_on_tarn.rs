@@ -62,13 +62,13 @@ fn a_topic_that_is_deleted_after_a_failover_returns_with_its_last_records() {
         &format!("undo m {log} {other} --yes"),
         "Undo them separately",
     );
-    let undo = &format!("undo m {log} {prices} --yes");
+    let undo = &format!("undo m {log} {prices} --accept-repeats --yes");
     fails(at, undo, "would be in other partitions");
     let plan = succeeds(at, &format!("{undo} --force --dry-run"));
     assert!(plan.to_string().contains("at most 101 keys"), "{plan}");
     let duplicates = |index: usize| &plan["groups"][index]["readAgainMax"];
     assert_eq!([duplicates(0), duplicates(1)], [105, 100], "{plan}");
-    let asking = format!("undo m {log} {prices} --force");
+    let asking = format!("undo m {log} {prices} --accept-repeats --force");
     crate::subcommands::confirm_on_one_screen(&tarn, &asking, "Returned ");
     assert_eq!(succeeds(at, undo)["topics"], json!([]));
 

@@ -206,13 +206,13 @@ fn the_documented_permissions_allow_each_undo() {
         kafka_settings.bootstrap("USERS")
     );
     let lines = [
-        undo_of_logs,
+        format!("{undo_of_logs} --accept-repeats"),
         format!("undo m {prices} --since {before} --yes"),
     ];
     let at = &settings.bootstrap("USERS");
     grant_on_kafka(&kafka, at, &as_ann, &before);
     let as_bob = without_alter(&tarn, &file, &as_ann);
-    let dry_run = format!("undo m {deleted} --dry-run {as_bob}");
+    let dry_run = format!("undo m {deleted} --accept-repeats --dry-run {as_bob}");
     await_exit(at, &dry_run, 1, "needs ALTER on");
     let abandon = format!("undo m {prices} --abandon --dry-run");
     succeeds(at, &format!("{abandon} {as_bob}"));

@@ -253,3 +253,40 @@ fn only_one_of_two_different_undos_writes() {
     exits(concurrent, 0, "Returned 10 records");
     check();
 }
+
+/// A sink has read 1,000 records, which are then deleted. Fifty of their keys get new values.
+#[test]
+fn a_sink_ends_with_the_new_values_and_a_late_producer_stops_the_copy() {
+    let (gate, settings) = Gate::new();
+    let source = &Kafka::shared().cluster();
+    let [topic, group] = &["log", "sink"].map(unique);
+    let commit = |offset: i64| {
+        let position = json!({"group": group, "topic": topic, "offset": offset});
+        source.call("commit_offset", position);
+    };
+    source.create_topic(topic, 1, json!({}));
+    write(source, topic, "old", 0..1_000);
+    commit(1_000);
+    let tarn = mirror(settings, ARCHIVE, &[topic]);
+    let at = &tarn.bootstrap();
+    await_offset(&tarn.cluster(), group, topic, 1_000);
+    let undo = format!("undo m {topic} --since {} --yes", time_text(next_point(at)));
+    delete_records(source, topic, 0, -1);
+    write(source, topic, "new", 0..50);
+    fails(at, &undo, "would read up to 1000 records");
+    commit(1_050);
+
+    // The run stores its beginning after its last review of the groups.
+    let beginning = gate.trap(ApiKey::OFFSET_COMMIT, b"\"begun\"");
+    let run = spawn(&gate.link.bootstrap(), &undo, &tarn.dir().join("undo.log"));
+    let beginning = held(&beginning, &run);
+    write(source, topic, "new", 50..51);
+    drop(beginning);
+    exits(run, 2, "Stop its producer");
+    assert_eq!(source.end_offset(topic, 0), 1_051);
+    fails(at, &undo, "would read up to 1000 records");
+
+    commit(1_051);
+    succeeds(at, &undo);
+    await_offset(source, group, topic, 2_051);
+}

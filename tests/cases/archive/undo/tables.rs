@@ -1,28 +1,27 @@
 //! The tables that an undo cannot make right, with Kafka's own transactions.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use tarn_wire::ApiKey;
 
 use super::races::{Gate, exits, held};
 use super::*;
 
-const SHORT_TRANSACTION: Duration = Duration::from_millis(500);
+/// Their values need several batches.
+const KEYS: u32 = 60_000;
 
 /// The table had three partitions, and its successor has one.
-fn return_to_other_partitions(source: &Cluster, at: &str, time: &str) {
+fn return_to_other_partitions(source: &Cluster, at: &str) {
     recreate(source, "moved");
     let newer = json!([{"partition": 0, "key": "k", "value": "new"}]);
     source.produce("moved", newer, json!({}));
     let undo = offered(at, &["moved"]);
     fails(at, &undo, "would be in other partitions");
-    succeeds(at, &format!("restore m moved --to {time}"));
+    succeeds(at, "restore m moved --since 0s");
     succeeds(at, &format!("{undo} --force"));
     assert_eq!(source.end_offset("moved", 2), 1);
 }
 
-/// The first transaction precedes the plan, and the second one begins during the run. The
-/// last run has short ones.
+/// The first transaction precedes the plan, and the second one begins before the copy. The third
+/// one begins just before the first of several batches, which overtakes its value.
 fn return_under_transactions(source: &Cluster, tarn: &Tarn, gate: &Gate) {
     let at = &tarn.bootstrap();
     let write_uncommitted = |key: &str| {
@@ -47,21 +46,22 @@ fn return_under_transactions(source: &Cluster, tarn: &Tarn, gate: &Gate) {
     exits(run, 2, "Stop its producer");
     source.call("txn_commit", json!({"name": "sink"}));
 
-    let has_ended = AtomicBool::new(false);
-    let output = thread::scope(|scope| {
-        scope.spawn(|| {
-            while !has_ended.load(Ordering::Relaxed) {
-                write_uncommitted("0");
-                thread::sleep(SHORT_TRANSACTION);
-                source.call("txn_commit", json!({"name": "sink"}));
-            }
-        });
-        let output = super::run(at, &undo);
-        has_ended.store(true, Ordering::Relaxed);
-        output
-    });
-    assert_eq!(output.code, 0, "{output:?}");
-    assert_eq!(table(source, "busy"), ["new 0", "new 1", "old 2"]);
+    let append = gate.trap(ApiKey::PRODUCE, b"old 2");
+    let run = spawn(at, &line, &tarn.dir().join("overtaking.log"));
+    let append = held(&append, &run);
+    write_uncommitted("2");
+    let read_back = gate.trap(ApiKey::FETCH, b"\0");
+    drop(append);
+    drop(held(&read_back, &run));
+    source.call("txn_commit", json!({"name": "sink"}));
+    exits(run, 2, "Stop its producer");
+    let stopped = table(source, "busy");
+    assert_eq!(stopped[..3], numbered("new", 0..3));
+    assert!(stopped.len() < KEYS as usize, "{}", stopped.len());
+
+    succeeds(at, &undo);
+    let expected = [numbered("new", 0..3), numbered("old", 3..KEYS)].concat();
+    assert_eq!(table(source, "busy"), expected);
 }
 
 #[test]
@@ -76,11 +76,12 @@ fn an_undo_does_not_succeed_with_a_wrong_table() {
     let old = json!([{"partition": 2, "key": "k", "value": "old"}]);
     source.produce("moved", old, json!({}));
     source.create_topic("busy", 1, configs);
-    write(source, "busy", "old", 0..3);
+    write(source, "busy", "old", 0..KEYS);
     let topics = ["busy", "moved"];
     let tarn = mirror_of(&kafka, Settings::default(), ARCHIVE, &topics);
     tarn.await_caught_up(source, "moved", 3, SOON);
     let at = &tarn.bootstrap();
-    return_to_other_partitions(source, at, &time_text(next_point(at)));
+    next_point(at);
+    return_to_other_partitions(source, at);
     return_under_transactions(source, &tarn, &gate);
 }

@@ -37,6 +37,8 @@ pub(super) struct Scene {
     pub(super) plan: Plan,
     pub(super) users: Users,
     is_archive_young: bool,
+    /// The operator has stopped the applications.
+    is_stopped: bool,
     pub(super) fixture: Fixture,
 }
 
@@ -69,6 +71,7 @@ impl Scene {
             plan: plan.clone(),
             users,
             is_archive_young: true,
+            is_stopped: false,
             fixture,
         };
         scene.run_all();
@@ -239,7 +242,8 @@ impl mistakes::Scene for Scene {
     }
 
     fn running_groups(&self, _topic: Topic) -> Vec<&'static str> {
-        Vec::from_iter(self.plan.has(Feature::RunningGroup).then_some(MAILER))
+        let is_running = self.plan.has(Feature::RunningGroup) && !self.is_stopped;
+        Vec::from_iter(is_running.then_some(MAILER))
     }
 
     /// The producer creates a topic that was deleted by mistake.
@@ -266,7 +270,7 @@ impl mistakes::Scene for Scene {
             None => None,
         };
         let topics = self.topics();
-        let is_undo = line.contains(" undo ") && !line.contains(DRY_RUN);
+        let is_undo = line.contains(" undo ") && !line.contains(DRY_RUN) && !self.is_stopped;
         let is_written = is_undo && self.plan.has(Feature::WritesDuringUndo);
         let users = &mut self.users;
         let Fixture { kafka, shell, .. } = &self.fixture;
@@ -281,8 +285,27 @@ impl mistakes::Scene for Scene {
         }))
     }
 
+    fn stop_applications(&mut self) -> Result {
+        note!("! The applications stop");
+        if !std::mem::replace(&mut self.is_stopped, true) {
+            self.users.leave(&self.fixture.kafka);
+        }
+        Ok(())
+    }
+
+    fn read_to_the_end(&mut self, topic: Topic) -> Result {
+        let kafka = &self.fixture.kafka;
+        if kafka.has_topic(topic.name()) {
+            self.users.drain(kafka, topic);
+        }
+        Ok(())
+    }
+
     /// With newer writes, a later topic gets the name of one that was deleted on purpose.
     fn resume(&mut self, damage: &Damage) -> Result {
+        if std::mem::take(&mut self.is_stopped) {
+            self.users.rejoin(&self.fixture.kafka);
+        }
         let topic = damage.first.topic;
         match self.plan.has(Feature::NewerWrites) && !self.topics().contains(&topic) {
             true => self.create_topic(topic),

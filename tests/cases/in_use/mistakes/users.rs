@@ -27,7 +27,7 @@ const UPDATED_ACCOUNTS_MAX: usize = 30;
 
 pub(super) struct Users {
     pub(super) applications: Applications,
-    /// The member of the group that never stops, if there is such a group.
+    /// The member of the running group, if there is one. It is stale while the group is stopped.
     member: Option<Member>,
     updated_accounts: usize,
 }
@@ -102,7 +102,25 @@ impl Users {
         self.keep_reading(kafka, topics);
     }
 
-    /// Lets the group that never stops read to the end of those topics that exist.
+    /// Stops the running group.
+    pub(super) fn leave(&self, kafka: &Site) {
+        if let Some(member) = &self.member {
+            kafka.leave(MAILER, member);
+        }
+    }
+
+    pub(super) fn rejoin(&mut self, kafka: &Site) {
+        self.member = self.member.take().map(|_| kafka.join(MAILER));
+    }
+
+    /// Lets the stopped groups read a topic to its end.
+    pub(super) fn drain(&mut self, kafka: &Site, topic: Topic) {
+        for (group, _) in self.groups(&[topic]) {
+            self.applications.consume(kafka, group, None, topic);
+        }
+    }
+
+    /// Lets the running group read to the end of those topics that exist.
     pub(super) fn keep_reading(&mut self, kafka: &Site, topics: &[Topic]) {
         let Some(member) = &self.member else {
             return;

@@ -39,7 +39,7 @@ const LEAD_MS: i64 = 7_000;
 const MESSAGE_BYTES: i64 = 1_048_588;
 /// What the previews must say, whatever the transcript has recorded.
 const STATEMENTS: [&str; 6] = [
-    "Group shop can repeat up to 600 records in audit",
+    "shop would read up to 600 records of audit again",
     "retention.ms is 432000000",
     "cleanup.policy is delete, and was compact",
     "signups: create it with 1 partition",
@@ -320,17 +320,11 @@ impl Mistakes {
         stored.retain(|value| value.starts_with("old"));
         assert_eq!(stored, expected[..1000], "{topic}");
 
-        let row = Regex::new(&format!(r"shop +{topic} +0 +\d+ +(?:(\d+) to )?(\d+)")).unwrap();
+        let row = Regex::new(&format!(r"shop +{topic} +0 +\d+ +(\d+)")).unwrap();
         let reads_again = row.captures(&self.plans).unwrap();
-        let most: usize = reads_again[2].parse().unwrap();
-        let least = reads_again
-            .get(1)
-            .map_or(most, |number| number.as_str().parse().unwrap());
+        let most: usize = reads_again[1].parse().unwrap();
         let duplicates = received.len() - expected.len();
-        assert!(
-            least <= duplicates && duplicates <= most,
-            "{topic}: {duplicates}"
-        );
+        assert!((600..=most).contains(&duplicates), "{topic}: {duplicates}");
     }
 
     /// Checks both clusters, and removes the topics and their mirror.

@@ -61,6 +61,12 @@ impl Bounds {
         }
     }
 
+    /// Lets a group repeat so many more records.
+    pub(super) fn allow_repeats(&mut self, group: &str, topic: Topic, records: u64) {
+        let key = (Measure::Repeats, group.to_owned(), topic.name().to_owned());
+        self.include(Self(BTreeMap::from([(key, records)])));
+    }
+
     pub(super) fn get(&self, measure: Measure, group: &str, topic: Topic) -> u64 {
         let key = (measure, group.to_owned(), topic.name().to_owned());
         let own = self.0.get(&key).copied().unwrap_or(0);

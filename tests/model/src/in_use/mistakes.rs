@@ -2,7 +2,9 @@
 //!
 //! The operator corrects a wrong config, and then runs the undo or the accept that the status
 //! advises, each after its dry run. The operator writes a command only where the manual says that
-//! the status has none: for deletions that the timestamps can explain.
+//! the status has none: for deletions that the timestamps can explain. The operator stops the
+//! applications if an error says so, and accepts repeats only where that does not suffice, or where
+//! the producers of a log must keep running.
 
 mod plan;
 
@@ -27,7 +29,8 @@ use crate::requests::Result;
 /// More than any topic of an incident needs.
 pub const RAISED_SIZE_LIMIT: &str = "67108864";
 /// A command can need several remedies, one after another.
-const ATTEMPTS_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 6;
+const ACCEPT_REPEATS: &str = "--accept-repeats";
 
 /// What the events of one stage have done to a topic.
 pub struct Damage {
@@ -75,6 +78,10 @@ pub trait Scene: Work {
     fn prepare(&mut self, damage: &Damage) -> Result;
     /// Runs a command for a topic, beside the applications that nobody has stopped.
     fn run(&mut self, topic: Topic, line: &str, stop: Option<Stop>) -> Result<Outcome>;
+    /// Stops the producers and the consumers, until the damage is answered.
+    fn stop_applications(&mut self) -> Result;
+    /// Lets the consumers of a topic read to its end.
+    fn read_to_the_end(&mut self, topic: Topic) -> Result;
     /// Lets the applications of an answered topic continue.
     fn resume(&mut self, damage: &Damage) -> Result;
     /// Waits until Kafka has applied its retention.
@@ -127,6 +134,10 @@ pub struct Operator<'a, S> {
     withheld: BTreeSet<&'static str>,
     /// Whether the operator has raised the size limit for that undo.
     has_raised_limit: bool,
+    /// Whether the consumers have read to the end for that undo.
+    has_drained: bool,
+    /// The topics whose readers may get records twice or out of order, as the operator has chosen.
+    tolerant: BTreeSet<Topic>,
 }
 
 impl<'a, S> Operator<'a, S> {
@@ -140,6 +151,8 @@ impl<'a, S> Operator<'a, S> {
             wrong_configs: BTreeMap::new(),
             withheld: BTreeSet::new(),
             has_raised_limit: false,
+            has_drained: false,
+            tolerant: BTreeSet::new(),
         }
     }
 
@@ -162,6 +175,20 @@ impl<'a, S> Operator<'a, S> {
                 false => self.undo(scene, damage, &line)?,
             }
             scene.resume(damage)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a reader has got a record twice or after a newer one, whatever a plan has said,
+    /// unless the operator has chosen that. The numbers of a topic ascend in the order of writing.
+    pub fn judge_order(&self, ledger: &Ledger) -> Result {
+        for ((reader, topic), reads) in &ledger.reads {
+            let numbers = Vec::from_iter(reads.iter().map(|(_, number)| *number));
+            if !self.tolerant.contains(topic) && !numbers.is_sorted_by(|one, next| one < next) {
+                return Err(format!(
+                    "{reader} reads {topic:?} out of order: {numbers:?}"
+                ));
+            }
         }
         Ok(())
     }
@@ -199,12 +226,20 @@ impl<'a, S> Operator<'a, S> {
 
     fn undo(&mut self, scene: &mut impl Scene, damage: &Damage, line: &str) -> Result {
         let topic = damage.first.topic;
-        let line = match &self.plan.extra_option {
+        let mut line = match &self.plan.extra_option {
             Some(option) => with_option(line, option),
             None => line.to_owned(),
         };
+        if self.plan.has(Feature::WritesDuringUndo) && !topic.is_table() {
+            line = with_option(&line, ACCEPT_REPEATS);
+        }
+        self.has_drained = false;
         let interruption = self.interruption.take();
         if !self.follow(scene, damage, &line, interruption)? {
+            if !self.tolerant.contains(&topic) && !topic.is_table() {
+                // Otherwise the groups would read the records that have returned so far.
+                scene.stop_applications()?;
+            }
             scene.pause()?;
             self.status.read(scene.clusters())?;
             if matches!(interruption, Some((_, Sequel::Abandon))) {
@@ -225,6 +260,7 @@ impl<'a, S> Operator<'a, S> {
         let topic = damage.first.topic;
         let line = format!("{} --abandon{}", line_of(scene, "undo", topic), C::LOGIN);
         self.follow(scene, damage, &line, None)?;
+        self.has_drained = false;
         scene.pause()?;
         self.status.read(scene.clusters())?;
         // A lost topic may not have been created or configured yet.
@@ -296,8 +332,37 @@ impl<'a, S> Operator<'a, S> {
         }
         if is_interrupted || outcome.code != REJECTED {
             self.bounds.include(bounds);
+            self.tolerant
+                .extend(has_word(&command, ACCEPT_REPEATS).then_some(topic));
+        }
+        // The plan of an abandonment says that groups can read these records twice.
+        if let Some(records @ 1..) = outcome.report["topics"][0]["appendedRecords"].as_u64() {
+            self.tolerant.insert(topic);
+            let readers = scene.ledger().reads.keys().filter(|(_, it)| *it == topic);
+            for (reader, _) in readers {
+                self.bounds.allow_repeats(reader, topic, records);
+            }
         }
         Ok(outcome)
+    }
+
+    /// Takes the first way of a rejection that is due to groups. Returns false if that has not
+    /// helped, although the error has given no reason why it would not.
+    fn protect_groups(
+        &mut self,
+        scene: &mut impl Scene,
+        topic: Topic,
+        error: &str,
+        line: &mut String,
+    ) -> Result<bool> {
+        let is_unavoidable = error.contains("even if it is stopped") || error.contains("--abandon");
+        if is_unavoidable {
+            *line = with_option(line, ACCEPT_REPEATS);
+            return Ok(true);
+        }
+        scene.stop_applications()?;
+        scene.read_to_the_end(topic)?;
+        Ok(!std::mem::replace(&mut self.has_drained, true))
     }
 
     /// Does what an error says, and returns whether the damage gives reason for that error.
@@ -317,6 +382,12 @@ impl<'a, S> Operator<'a, S> {
         match outcome.code {
             _ if persists && error.contains("add --force and --dry-run") => {
                 *line = with_option(line, "--force");
+            }
+            REJECTED if error.contains(ACCEPT_REPEATS) => {
+                return self.protect_groups(scene, topic, error, line);
+            }
+            REJECTED | NOT_REACHED if error.contains("Stop its producer") => {
+                scene.stop_applications()?;
             }
             // The operator knows that the topic is a table which had lost its policy.
             REJECTED
@@ -390,4 +461,28 @@ impl<'a, S> Operator<'a, S> {
 fn restore_config(scene: &mut impl Scene, topic: Topic, config: &str) -> Result {
     let value = scene.ledger().definitions[&topic][config].clone();
     scene.choose_config(topic, config, &value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::in_use::ledger::Side;
+    use crate::returns::mistakes::Plan;
+
+    #[test]
+    fn a_repeat_and_an_older_record_are_harms_unless_they_were_chosen() {
+        let plan = Plan::script([]);
+        for (numbers, is_chosen, passes) in [
+            ([1, 2, 5], false, true),
+            ([1, 2, 2], false, false),
+            ([1, 5, 2], false, false),
+            ([5, 1, 1], true, true),
+        ] {
+            let mut ledger = Ledger::default();
+            ledger.read("sink", Side::Kafka, Topic::Orders, &numbers);
+            let mut operator = Operator::new(&plan);
+            operator.tolerant.extend(is_chosen.then_some(Topic::Orders));
+            assert_eq!(operator.judge_order(&ledger).is_ok(), passes, "{numbers:?}");
+        }
+    }
 }

@@ -12,6 +12,9 @@
 //! | `abort-long-transaction` | Restarts its producer |
 //! | `limit-segment-age MS` | Sets `segment.ms` |
 //! | `limit-tombstone-age MS` | Sets `delete.retention.ms` |
+//! | `purge TOPIC OFFSET` | Deletes the records of any topic below that offset |
+//! | `limit-plans MOST COMMAND` | Fails if the command sends more MirrorArchive requests |
+//! | `follow-restore COMMAND` | Runs the restore that the error of the command names |
 //! | `expect-ending COUNT` | Fails unless the log ends with the script's first records, in order |
 //! | `expect-values KEY=ID...` | Waits until the table has exactly these records. IDs begin at 1 |
 
@@ -30,6 +33,7 @@ use crate::state::Side;
 
 /// The number of digits in the lag with which an undo pauses compaction.
 const PAUSED_LAG_DIGITS: usize = 19;
+const MIRROR_ARCHIVE: i16 = 10_025;
 const PROGRESS_GROUP: &str = "tarn-undo-m";
 const STAGING_TOPIC: &str = "tarn-undo.t";
 const CHECKPOINT_FILE: &str = "checkpoint.json";
@@ -51,6 +55,11 @@ impl World<'_> {
             ["abort-long-transaction"] => self.start_long_producer(side).map(drop),
             ["limit-segment-age", ms] => self.set_config(side, TOPIC, "segment.ms", ms),
             ["limit-tombstone-age", ms] => self.set_config(side, TOPIC, "delete.retention.ms", ms),
+            ["purge", topic, offset] => self[side].cluster.purge(topic, number(offset)?),
+            ["limit-plans", most, ref command @ ..] => {
+                self.limit_plans(number(most)?, &command.join(" "))
+            }
+            ["follow-restore", ref command @ ..] => self.follow_restore(&command.join(" ")),
             ["expect-ending", count] => self.expect_ending(side, number(count)?),
             ["expect-values", ref pairs @ ..] => {
                 let mut expected: BTreeMap<u32, u32> = BTreeMap::new();
@@ -62,6 +71,27 @@ impl World<'_> {
             }
             _ => Err("the request is unknown".into()),
         }
+    }
+
+    fn follow_restore(&self, command: &str) -> Result {
+        let error = self.run_mirror(command)?.stderr;
+        let mut lines = error.lines();
+        let named = lines.find_map(|line| line.split_once("tarn mirror restore "));
+        let (_, arguments) = named.ok_or(format!("no restore is named in {error}"))?;
+        let output = self.run_mirror(&format!("restore {arguments}"))?;
+        Claim::Outcome.require(output.code == 0, format_args!("{output:?}"))
+    }
+
+    fn limit_plans(&self, most: usize, command: &str) -> Result {
+        self.host.count_only(MIRROR_ARCHIVE);
+        self.host.interrupt(None);
+        let output = self.run_mirror(command)?;
+        let requests = self.host.interrupt(None);
+        let is_expected = output.code == 0 && (1..=most).contains(&requests);
+        Claim::Outcome.require(
+            is_expected,
+            format_args!("{requests} requests, and {output:?}"),
+        )
     }
 
     fn start_long_producer(&self, side: Side) -> Result<(Transaction, Producer)> {

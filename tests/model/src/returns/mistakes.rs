@@ -67,6 +67,7 @@ fn play(plan: &Plan, host: &dyn Faults, dir: &Path) -> Result {
     }
 
     scene.applications.judge(&operator.bounds)?;
+    operator.judge_order(&scene.applications.ledger)?;
     for topic in scene.applications.topics() {
         scene.judge_definition(topic)?;
         scene.await_mirrored(topic)?;

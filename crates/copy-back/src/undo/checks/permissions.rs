@@ -11,7 +11,6 @@ use crate::copy::configs::TopicConfigs;
 use crate::undo::context::{Context, Step, TopicUndo};
 use crate::undo::report::rows::GroupEffect;
 use crate::undo::run::compaction;
-use crate::undo::run::groups::Readers;
 
 fn need_to_append(topic: &TopicUndo) -> Need {
     let mut states = topic.partitions.iter();
@@ -39,7 +38,6 @@ pub(crate) async fn check(
     context: &Context<'_>,
     topics: &[TopicUndo],
     configs: &BTreeMap<Str, TopicConfigs>,
-    readers: &Readers,
     effects: &[GroupEffect],
 ) -> Result<()> {
     let mut needs = Needs::default();
@@ -54,12 +52,7 @@ pub(crate) async fn check(
     }
     let moves = effects.iter().filter(|effect| effect.new_offset.is_some());
     for group in BTreeSet::from_iter(moves.map(|effect| Str::from(&effect.group))) {
-        // A record of another producer can prevent the move of a group that has a valid offset.
-        let need = match readers.without_valid_offset.contains(&group) {
-            true => Need::Certain,
-            false => Need::Possible,
-        };
-        needs.on_group(need, Operation::Read, &group);
+        needs.on_group(Need::Certain, Operation::Read, &group);
     }
     let events = context.admin.events();
     needs.check(&context.target, events, "The undo", None).await

@@ -9,6 +9,11 @@ use tarn_admin::some_of;
 use crate::undo::context::{TopicUndo, UndoOptions};
 use crate::undo::report::rows::{GroupEffect, UndoReport};
 
+const OTHER_CONSUMERS: &str =
+    "consumers without a synced offset, which can repeat every record of a log";
+const REPEATS: &str =
+    "Because of --accept-repeats, a consumer can end with the older value of a key.";
+
 impl UndoReport {
     /// Completes the plan, which has the changes to the topics already.
     pub(crate) fn announce(&mut self, topics: &[TopicUndo], options: &UndoOptions) {
@@ -21,6 +26,11 @@ impl UndoReport {
             add_records(plan, topic);
         }
         add_groups(plan, &self.groups);
+        if topics.iter().any(|topic| !topic.task.is_table) {
+            plan.unchecked.push(OTHER_CONSUMERS.to_owned());
+            plan.notes
+                .extend(options.accept_repeats.then(|| REPEATS.to_owned()));
+        }
         if options.accept_removal {
             let what = "which records retention or compaction removes, because of --accept-removal";
             plan.unchecked.push(what.to_owned());

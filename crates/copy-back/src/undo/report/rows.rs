@@ -10,6 +10,7 @@ use tarn_mirror_model::words::count;
 use crate::copy::configs::TopicConfigs;
 use crate::copy::target::Topic;
 use crate::undo::checkpoint::Mistake;
+use crate::undo::checks::repeats::Harm;
 use crate::undo::context::{Step, TopicUndo};
 use crate::undo::report::warnings::Warnings;
 use crate::undo::run::compaction;
@@ -26,7 +27,7 @@ pub struct UndoReport {
     pub unchanged: Vec<String>,
     /// The partitions of `topics`.
     pub partitions: Vec<UndonePartition>,
-    /// Their groups.
+    /// Their synced groups.
     pub groups: Vec<GroupEffect>,
     /// What is not exact.
     pub warnings: Warnings,
@@ -83,18 +84,20 @@ pub struct GroupEffect {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The offset that is committed for it; `None` if it keeps its own.
+    /// The offset that is committed for it; `None` if it keeps the one that it has.
     pub new_offset: Option<i64>,
     /// The returned offsets that it has read, and is moved past.
     pub skipped: i64,
-    /// Those that it is known to have read, and reads again.
-    pub read_again: i64,
+
     /// The most offsets that it can read twice.
     pub read_again_max: i64,
     /// The returned offsets that it is not known to have read.
     pub unread: i64,
     /// It has no valid offset and cannot be given one, so `auto.offset.reset` decides.
     pub may_miss: bool,
+    /// It is empty if the operator has accepted repeats, and in a table.
+    #[serde(skip)]
+    pub(crate) harm: Harm,
 }
 
 /// Without the number of keys.
@@ -135,7 +138,7 @@ impl UndoReport {
         lacking: Option<&Topic>,
         configs: Option<&TopicConfigs>,
     ) {
-        let resumed = topic.step != Step::Planned;
+        let resumed = topic.is_resumed;
         let mut steps = Vec::new();
         if resumed {
             steps.push(format!(
@@ -182,7 +185,7 @@ impl UndoReport {
 
     /// `steps` are those before the copy.
     fn add_copy(&mut self, topic: &TopicUndo, mut steps: Vec<String>) {
-        let resumed = topic.step != Step::Planned;
+        let resumed = topic.is_resumed;
         let mut shared_steps = Vec::new();
         if resumed {
             shared_steps.push("continue the unfinished undo".to_owned());

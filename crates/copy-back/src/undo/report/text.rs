@@ -1,11 +1,8 @@
 //! The plan and the result of an undo. The result leaves out what the plan has said. Pure.
 
-use std::collections::BTreeSet;
-
 use tarn_admin::cluster_plan::{amount, grouped};
 use tarn_admin::layout::Layout;
 use tarn_mirror_model::words::count;
-use tarn_types::one_line;
 
 use crate::undo::report::rows::UndoReport;
 
@@ -36,8 +33,8 @@ impl UndoReport {
         self.plan.text_with(lines, layout)
     }
 
-    /// The result of the run that had the `plan`.
-    pub fn result_text(&self, plan: &UndoReport, layout: Layout) -> String {
+    /// The result of a run.
+    pub fn result_text(&self, layout: Layout) -> String {
         if self.topics.is_empty() {
             return self.plan_text(layout);
         }
@@ -47,22 +44,7 @@ impl UndoReport {
         if !self.verified {
             return format!("The undo is not complete. So far it has returned {records}.\n");
         }
-        let mut lines = vec![format!("Returned {records}.")];
-        // Groups keep reading during the run, so their bounds can change.
-        let repeats = self.repeats(layout);
-        lines.extend(repeats.filter(|line| plan.repeats(layout).as_ref() != Some(line)));
-        let printable = lines.iter().map(|line| one_line(line));
-        Vec::from_iter(printable).join("\n") + "\n"
-    }
-
-    fn repeats(&self, layout: Layout) -> Option<String> {
-        let rows = self.groups.iter().filter(|row| row.read_again_max > 0);
-        let groups = layout.names(BTreeSet::from_iter(rows.clone().map(|row| &row.group)));
-        let by_topic = rows.map(|row| (row.topic.as_str(), row.read_again_max));
-        let records = amount(by_topic, "record")?;
-        Some(format!(
-            "These groups can repeat up to {records}: {groups}."
-        ))
+        format!("Returned {records}.\n")
     }
 }
 
@@ -70,7 +52,7 @@ impl UndoReport {
 mod tests {
     use super::*;
     use crate::undo::checkpoint::Mistake;
-    use crate::undo::report::rows::{GroupEffect, UndonePartition, UndoneTopic};
+    use crate::undo::report::rows::{UndonePartition, UndoneTopic};
 
     fn report(topics: usize) -> UndoReport {
         let mut report = UndoReport::default();
@@ -92,23 +74,12 @@ mod tests {
                 new_end_offset: None,
                 records: 10,
             });
-            report.groups.push(GroupEffect {
-                group: "shop".into(),
-                topic,
-                partition: 0,
-                new_offset: None,
-                skipped: 0,
-                read_again: 4,
-                read_again_max: 4,
-                unread: 6,
-                may_miss: false,
-            });
         }
         report
     }
 
     #[test]
-    fn an_undo_has_a_line_for_each_kind_of_step_and_reports_only_changed_bounds() {
+    fn an_undo_has_a_line_for_each_kind_of_step_and_one_for_its_result() {
         for topics in [12, 120] {
             let plan = report(topics);
             let text = plan.plan_text(Layout::Summary);
@@ -117,20 +88,12 @@ mod tests {
             assert_eq!(text.lines().count(), 6, "{text}");
 
             let mut result = plan.clone();
-            let text = result.result_text(&plan, Layout::Summary);
+            let text = result.result_text(Layout::Summary);
             assert!(text.starts_with("The undo is not complete."), "{text}");
             result.verified = true;
-            result.groups[0].may_miss = true;
-            assert_eq!(
-                result.result_text(&plan, Layout::Summary).lines().count(),
-                1
-            );
-            result.groups.truncate(1);
-            let text = result.result_text(&plan, Layout::Summary);
-            let lines = Vec::from_iter(text.lines());
-            assert!(lines[0].starts_with(&format!("Returned {} records (", topics * 10)));
-            let repeats = "These groups can repeat up to 4 records in t000: shop.";
-            assert_eq!(lines[1..], [repeats]);
+            let text = result.result_text(Layout::Summary);
+            assert!(text.starts_with(&format!("Returned {} records (", topics * 10)));
+            assert_eq!(text.lines().count(), 1, "{text}");
         }
     }
 }

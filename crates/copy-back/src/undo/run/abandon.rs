@@ -318,7 +318,9 @@ impl<'a> Abandonment<'a> {
         let mut steps = Vec::new();
         if leftover.appended > 0 {
             let records = count(leftover.appended, "record");
-            steps.push(format!("leave {records} that the undo has appended"));
+            steps.push(format!(
+                "leave {records} that the undo has appended, which groups can read twice"
+            ));
         }
         if overtaken > 0 {
             let keys = count(overtaken, "key");

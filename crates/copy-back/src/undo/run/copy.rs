@@ -26,7 +26,7 @@ use crate::copy::target::rules;
 use crate::undo::checkpoint::{CopyState, Task};
 use crate::undo::checks::regular_expiry::Deletion;
 use crate::undo::checks::size_guard::{CurrentLimit, SizeGuard};
-use crate::undo::context::{Context, Displaced, Loads, Logs, Step, TopicUndo};
+use crate::undo::context::{Context, Displaced, Ends, Loads, Logs, Step, TopicUndo};
 use crate::undo::keys::Keys;
 use crate::undo::obstacle::Obstacle;
 use crate::undo::producer::{own, producer_id};
@@ -41,6 +41,8 @@ struct Job<'a> {
     planned_bytes: i64,
     /// The log end up to which the plan has counted the records as displaced.
     displaced_end: Option<i64>,
+    /// The log end from which only the undo may write.
+    guarded_from: Option<i64>,
     state: &'a mut CopyState,
 }
 
@@ -69,16 +71,9 @@ impl<'a> Job<'a> {
             return self.into_table_copy(context, target, disks).run().await;
         }
         let meter = self.size_guard();
-        let copy = LogCopy {
-            context,
-            target,
-            task: self.task,
-            key: self.key,
-            rules: self.rules,
-            state: self.state,
-            has_staging: true,
-            unseen: None,
-        };
+        let mut copy = LogCopy::new(context, self.task, self.key, self.rules, self.state);
+        copy.target = target;
+        copy.guarded_from = self.guarded_from;
         copy.run(disks, meter).await
     }
 
@@ -94,6 +89,7 @@ impl<'a> Job<'a> {
             keys: Keys::new(self.state.planned_end, KEYS_MAX),
             // Each run has its own producer, because it may write other keys than an earlier run.
             producer: (producer_id(&Uuid::random().0), 0),
+            own_end: self.guarded_from.unwrap_or(0),
             target,
             key: self.key,
             rules: self.rules,
@@ -137,6 +133,7 @@ pub(crate) async fn repair(
                 limit: CurrentLimit::default(),
                 planned_bytes: 0,
                 displaced_end: None,
+                guarded_from: None,
                 state: &mut state,
             };
             let mut copy = job.into_table_copy(context, &context.target, &disks);
@@ -154,6 +151,7 @@ pub(crate) async fn run(
     topic_rules: &BTreeMap<Str, TopicRules>,
     loads: &Loads,
     displaced: &Displaced,
+    guarded: &Ends,
 ) -> Result<()> {
     let mut jobs = VecDeque::new();
     for topic in topics.iter_mut().filter(|topic| topic.step == Step::Staged) {
@@ -167,6 +165,7 @@ pub(crate) async fn run(
             if !state.lost.is_empty() {
                 jobs.push_back(Job {
                     task: &topic.task,
+                    guarded_from: guarded.get(&key).copied(),
                     key,
                     rules,
                     limit: limit.clone(),

@@ -1,20 +1,20 @@
-//! What the returned records mean for each group, and the offsets that it gets on the target.
-//! Where there is a choice, a group reads a record twice rather than never.
+//! What the returned records mean for each synced group, and the offsets that it gets on the
+//! target. Where there is a choice, a group reads a record twice rather than never.
 //!
-//! A group is changed only if the mirror syncs it, it has no members, and it is no share group:
+//! A group is changed only if it has no members, and is no share group:
 //!
 //! 1. Before the copy, a group without a valid offset gets the log start offset. So does a group
 //!    whose offset in a recreated topic may be from the old topic. A kill leaves some groups moved.
-//! 2. After the copy, a group whose next record is the first returned one is moved past the
-//!    returned records that it had read. A kill leaves some groups before those records.
+//! 2. After the copy, a group whose next record is a returned one is moved past the returned
+//!    records that it had read. A kill leaves some groups before those records.
 //!
 //! A group has one offset in a partition. So if it has yet to read a newer record that precedes the
-//! returned ones, it cannot pass them. That affects no other group, and no other partition.
+//! returned ones, it cannot pass them. In a table, no group passes them, because they are the
+//! current values.
 //!
-//! Nothing is stored. The next run decides again from the offsets on the target, so in a recreated
-//! topic it can move a group back a second time.
+//! Nothing is stored. The next run decides again from the offsets on the target.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tarn_admin::brokers::{Brokers, Group, Key, Offsets, Result};
@@ -25,9 +25,11 @@ use crate::copy::batches::Batch;
 use crate::copy::groups::{self, Groups, commit_unless_active};
 use crate::copy::records;
 use crate::undo::checkpoint::CopyState;
-use crate::undo::context::{Context, Logs, Step, TopicUndo, staging_key};
+use crate::undo::checks::repeats::{self, Harm};
+use crate::undo::context::{Context, Ends, Step, TopicUndo, staging_key};
 use crate::undo::reader::{Deleted, Reader};
 use crate::undo::report::rows::GroupEffect;
+use crate::undo::run::log_copy;
 
 /// The most offsets of markers and aborted records that a group passes to reach the returned ones.
 const PASSED_OFFSETS_MAX: i64 = 100;
@@ -41,7 +43,7 @@ struct Position {
     committed: Option<i64>,
     /// It has read the original records below this offset, and perhaps more.
     read_to: i64,
-    /// It has members, is a share group, or is not synced.
+    /// It has members, or is a share group.
     is_fixed: bool,
     /// It has stopped at `read_to`.
     is_exact: bool,
@@ -64,13 +66,16 @@ impl Position {
     /// Takes what its committed offset says about the records that it has read.
     fn learn(&mut self, partition: &Partition<'_>, review: Review) {
         let log = &partition.log;
+        let own = partition.own();
+        // An earlier run has left the group there, or has moved it.
+        let is_in_copy = !own.is_empty() && (own.start..=own.end).contains(&self.next(log));
         if !partition.topic.is_lost() {
             // A higher offset proves nothing, because a deletion can have reset the group to it.
             if let Some(offset) = self.committed.filter(|offset| *offset <= self.read_to) {
                 self.read_to = offset;
                 self.is_exact = !self.is_fixed;
             }
-        } else if review != Review::AfterCopy && self.may_be_carried_over() {
+        } else if review != Review::AfterCopy && !is_in_copy && self.may_be_carried_over() {
             self.rewound = self.valid(log).map_or(0, |offset| offset - log.start);
             self.committed = None;
         }
@@ -87,11 +92,6 @@ impl Position {
     fn may_skip(self, log: &Range<i64>, passable: &Range<i64>) -> bool {
         !self.is_fixed && (passable.start..=passable.end).contains(&self.next(log))
     }
-}
-
-/// The offset of the first returned record. Before the copy, it is the lowest possible one.
-fn first_returned(log: &Range<i64>, state: &CopyState) -> i64 {
-    state.copy.as_ref().map_or(log.end, |copy| copy.start)
 }
 
 /// The last of `offsets` that are proven to have no committed record. `batches` begin at the first.
@@ -112,40 +112,23 @@ fn passable(batches: &[Batch], offsets: Range<i64>) -> Range<i64> {
     start.min(offsets.end)..offsets.end
 }
 
-/// After a failed read no offset is passable, so a group reads records twice rather than never.
-async fn read_passable(
-    target: &Brokers,
-    key: Key,
-    offsets: Range<i64>,
-) -> Result<(Key, Range<i64>)> {
-    let fetched = records::read(target, &key, offsets.start, PASSED_BYTES_MAX).await;
-    let batches = fetched.unwrap_or_default().batches;
-    Ok((key, passable(&batches, offsets)))
-}
-
-/// After a verified copy, all groups keep their offsets.
-fn is_reviewed(topic: &TopicUndo) -> bool {
-    topic.step != Step::Verified
-}
-
 /// What a review of the groups does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Review {
-    /// It changes nothing.
+    /// It fails if a group would be harmed, and changes nothing.
     Plan,
-    /// It gives a valid offset to each group that lacks one.
+    /// It then gives a valid offset to each group that lacks one.
     BeforeCopy,
-    /// It also moves groups past returned records that they have read.
+    /// It moves groups past returned records that they have read.
     AfterCopy,
 }
 
-/// The groups that read the topics, by partition.
+/// The synced groups that read the topics, by partition.
 pub(crate) struct Readers {
     pub(crate) groups: Groups,
-    /// The groups of the target whose offsets the last review could not read.
-    pub(crate) unreadable: Vec<String>,
-    /// The groups that had no valid offset in a partition at some review.
-    pub(crate) without_valid_offset: BTreeSet<Str>,
+    /// The partitions in which another producer's record would harm a group, each with the log end
+    /// that the last review before the copy has found.
+    pub(crate) guarded: Ends,
     positions: BTreeMap<Key, BTreeMap<Str, Position>>,
 }
 
@@ -153,8 +136,7 @@ impl Readers {
     pub(crate) fn new(groups: Groups) -> Readers {
         Readers {
             groups,
-            unreadable: Vec::new(),
-            without_valid_offset: BTreeSet::new(),
+            guarded: Ends::new(),
             positions: BTreeMap::new(),
         }
     }
@@ -167,80 +149,34 @@ impl Readers {
             .or_default()
     }
 
-    /// Takes an offset that a group had before the mistake.
+    /// Takes a group that had read the records below `offset` before the mistake.
     pub(crate) fn add_earlier(&mut self, key: Key, group: &Str, offset: i64, is_share_group: bool) {
-        let position = self.position(key, group);
-        position.read_to = offset;
-        position.is_fixed = is_share_group;
-    }
-
-    /// Takes a group whose offset does not show which records it has read.
-    pub(crate) fn add_reader(&mut self, key: Key, group: &Str, is_share_group: bool) {
-        self.position(key, group).is_fixed = is_share_group;
-    }
-
-    fn add_committed(&mut self, group: &Str, offsets: Offsets) {
-        for (key, (offset, _)) in offsets {
-            self.position(key, group).committed = Some(offset);
+        if self.groups.includes(group) {
+            let position = self.position(key, group);
+            position.read_to = position.read_to.max(offset);
+            position.is_fixed = is_share_group;
         }
     }
 
-    /// Reads the offsets of all groups. It waits for no pending commit.
-    async fn refresh(&mut self, target: &Brokers) -> Result<()> {
-        let mut fixed = BTreeMap::new();
-        self.unreadable.clear();
-        for (group, offsets) in self.groups.read_all(target).await? {
-            match offsets {
-                Some(offsets) => self.add_committed(&group.id, offsets),
-                None => self.unreadable.push(group.id.to_string()),
+    /// It waits for the pending commits of the groups without members, and only in the topics
+    /// with these sorted `names`.
+    async fn refresh(&mut self, target: &Brokers, names: &[&Str]) -> Result<()> {
+        let is_synced = |group: &Group| self.groups.includes(&group.id);
+        let is_selected = |key: &Key| names.binary_search(&&key.0).is_ok();
+        let committed = groups::read(target, &is_synced, &is_selected).await?;
+        for (group, offsets) in committed {
+            for (key, (offset, _)) in offsets {
+                self.position(key, &group.id).committed = Some(offset);
             }
-            let is_fixed = !self.may_move(&group);
-            fixed.insert(group.id, is_fixed);
         }
+        // A group can have members and no offset, because those of a deleted topic are gone.
+        let listed = target.groups().await?.into_iter();
+        let fixed =
+            BTreeMap::from_iter(listed.map(|it| (it.id, it.has_members || it.is_share_group)));
         for (id, position) in self.positions.values_mut().flatten() {
-            if let Some(is_fixed) = fixed.get(id) {
-                position.is_fixed = *is_fixed;
-            }
+            position.is_fixed = fixed.get(id).copied().unwrap_or(position.is_fixed);
         }
         Ok(())
-    }
-
-    fn may_move(&self, group: &Group) -> bool {
-        !group.has_members && !group.is_share_group && self.groups.includes(&group.id)
-    }
-
-    /// Waits for the pending commits of the groups that can be moved, and only in these topics.
-    async fn stabilize(&mut self, target: &Brokers, topics: &[&TopicUndo]) -> Result<()> {
-        let names = BTreeSet::from_iter(topics.iter().map(|topic| topic.name.clone()));
-        let is_wanted = |group: &Group| self.may_move(group);
-        let is_selected = |key: &Key| names.contains(&key.0);
-        let stable = groups::read(target, &is_wanted, &is_selected).await?;
-        for (group, offsets) in stable {
-            self.add_committed(&group.id, offsets);
-        }
-        Ok(())
-    }
-
-    /// The offsets between the returned records and each group that is just before them. A group
-    /// that has read every record of a transactional producer is often still before its marker.
-    fn offsets_to_pass(&self, topics: &[&TopicUndo], logs: &Logs) -> Vec<(Key, Range<i64>)> {
-        let mut ranges = Vec::new();
-        for topic in topics.iter().filter(|topic| !topic.task.is_table) {
-            for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
-                let (Some(log), Some(positions)) = (logs.get(&key), self.positions.get(&key))
-                else {
-                    continue;
-                };
-                let first = first_returned(log, state);
-                let near = first - PASSED_OFFSETS_MAX..first;
-                let movable = positions.values().filter(|position| !position.is_fixed);
-                let offsets = movable.map(|position| position.next(log));
-                if let Some(start) = offsets.filter(|offset| near.contains(offset)).min() {
-                    ranges.push((key, start..first));
-                }
-            }
-        }
-        ranges
     }
 
     pub(crate) async fn review(
@@ -249,68 +185,54 @@ impl Readers {
         topics: &[TopicUndo],
         review: Review,
     ) -> Result<Vec<GroupEffect>> {
-        let topics = Vec::from_iter(topics.iter().filter(|topic| is_reviewed(topic)));
-        if topics.is_empty() {
+        // After a verified copy, all groups keep their offsets.
+        let unverified = topics.iter().filter(|topic| topic.step != Step::Verified);
+        let open = BTreeMap::from_iter(unverified.map(|topic| (&topic.name, topic)));
+        if open.is_empty() {
             return Ok(Vec::new());
         }
-        self.refresh(&context.target).await?;
-        if review != Review::Plan {
-            self.stabilize(&context.target, &topics).await?;
-        }
-        let names = Vec::from_iter(topics.iter().map(|topic| &topic.name));
+        let names = Vec::from_iter(open.keys().copied());
+        self.refresh(&context.target, &names).await?;
         let logs = context.target_logs(&names).await?;
-        let mut reads = Vec::new();
-        if review != Review::BeforeCopy {
-            for (key, offsets) in self.offsets_to_pass(&topics, &logs) {
-                reads.push(read_passable(&context.target, key, offsets));
-            }
-        }
-        let mut passable = BTreeMap::from_iter(overlap(reads).await?);
-        let mut effects = Vec::new();
-        for topic in topics {
-            for (key, state) in topic.keys().iter().zip(&topic.partitions) {
-                let log = logs.get(key).cloned().unwrap_or_default();
-                let first = first_returned(&log, state);
-                if let Some(positions) = self.positions.get_mut(key) {
-                    let partition = Partition {
-                        topic,
-                        key,
-                        log,
-                        passable: passable.remove(key).unwrap_or(first..first),
-                        state,
-                    };
-                    effects.extend(partition.review(context, positions, review).await?);
-                    let invalid = positions
-                        .iter()
-                        .filter(|(_, position)| position.valid(&partition.log).is_none());
-                    self.without_valid_offset
-                        .extend(invalid.map(|(group, _)| group.clone()));
+        let mut jobs = Vec::new();
+        for (key, positions) in &mut self.positions {
+            let Some(&topic) = open.get(&key.0) else {
+                continue;
+            };
+            let Some(mut state) = topic.partitions.get(key.1 as usize).cloned() else {
+                continue;
+            };
+            let log = logs.get(key).cloned().unwrap_or_default();
+            if review != Review::AfterCopy && !topic.task.is_table {
+                if topic.is_resumed && log.end > state.target_next {
+                    log_copy::catch_up(context, &topic.task, key, &mut state).await;
+                }
+                let is_complete = topic.is_resumed && state.lost_from(state.next).is_none();
+                if !is_complete && !context.options.accept_repeats {
+                    self.guarded.insert(key.clone(), log.end);
                 }
             }
+            let is_guarded = self.guarded.contains_key(key);
+            let partition = Partition {
+                topic,
+                key,
+                log,
+                state,
+                is_guarded,
+            };
+            jobs.push(partition.review(context, positions, review));
         }
+        let mut effects = overlap(jobs).await?.concat();
         effects.sort_by(|a, b| a.group.cmp(&b.group));
+        if review != Review::AfterCopy {
+            repeats::check(context, topics, &effects)?;
+        }
         if review != Review::Plan {
-            let commits = Vec::from_iter(
-                effects
-                    .chunk_by_mut(|a, b| a.group == b.group)
-                    .map(|of_group| commit(context, of_group)),
-            );
+            let by_group = effects.chunk_by_mut(|a, b| a.group == b.group);
+            let commits = Vec::from_iter(by_group.map(|of_group| commit(context, of_group)));
             overlap(commits).await?;
         }
         Ok(effects)
-    }
-}
-
-/// Adds what the review before the copy has done and found.
-pub(crate) fn merge(effects: &mut [GroupEffect], before: &[GroupEffect]) {
-    let place =
-        |effect: &GroupEffect| (effect.group.clone(), effect.topic.clone(), effect.partition);
-    let before = BTreeMap::from_iter(before.iter().map(|effect| (place(effect), effect)));
-    for effect in effects {
-        if let Some(earlier) = before.get(&place(effect)) {
-            effect.new_offset = effect.new_offset.or(earlier.new_offset);
-            effect.may_miss |= earlier.may_miss;
-        }
     }
 }
 
@@ -323,8 +245,9 @@ async fn commit(context: &Context<'_>, effects: &mut [GroupEffect]) -> Result<()
     if !commit_unless_active(&context.target, &Str::from(&effects[0].group), &offsets).await? {
         for effect in effects {
             effect.new_offset = None;
-            effect.read_again_max += effect.skipped;
-            effect.read_again += std::mem::take(&mut effect.skipped);
+            let unskipped = std::mem::take(&mut effect.skipped);
+            effect.read_again_max += unskipped;
+            effect.harm.repeated += unskipped * i64::from(!context.options.accept_repeats);
         }
     }
     Ok(())
@@ -335,12 +258,37 @@ struct Partition<'a> {
     key: &'a Key,
     /// Its offsets on the target.
     log: Range<i64>,
-    /// The offsets without a committed record that end at the first returned record.
-    passable: Range<i64>,
-    state: &'a CopyState,
+    state: CopyState,
+    /// No group may be harmed here, so the copy stops at another producer's record.
+    is_guarded: bool,
 }
 
 impl Partition<'_> {
+    /// The offsets of the returned records up to the first record of another producer. Before the
+    /// copy, the range is empty and begins at the log end.
+    fn own(&self) -> Range<i64> {
+        let copy = self.state.copy.as_ref();
+        let first = copy.map_or(self.log.end, |copy| copy.start);
+        first..first + self.state.contiguous
+    }
+
+    /// Extends [`Partition::own`] back over the offsets without a committed record. A group that
+    /// has read every record of a transactional producer is often still before its marker.
+    async fn read_passable(
+        &self,
+        target: &Brokers,
+        positions: &BTreeMap<Str, Position>,
+    ) -> Result<Range<i64>> {
+        let own = self.own();
+        let near = own.start - PASSED_OFFSETS_MAX..own.start;
+        let offsets = positions.values().map(|position| position.next(&self.log));
+        let Some(start) = offsets.filter(|offset| near.contains(offset)).min() else {
+            return Ok(own);
+        };
+        let fetched = records::read(target, self.key, start, PASSED_BYTES_MAX).await?;
+        Ok(passable(&fetched.batches, start..own.start).start..own.end)
+    }
+
     /// Counts the returned records below each of these original offsets.
     async fn count_returned(
         &self,
@@ -362,64 +310,86 @@ impl Partition<'_> {
     }
 
     async fn review(
-        &self,
+        self,
         context: &Context<'_>,
         positions: &mut BTreeMap<Str, Position>,
         review: Review,
     ) -> Result<Vec<GroupEffect>> {
-        let lost = self.state.span();
-        let mut skips = BTreeMap::new();
-        for (group, position) in positions.iter_mut() {
-            position.learn(self, review);
-            if review != Review::BeforeCopy
-                && !self.topic.task.is_table
-                && position.may_skip(&self.log, &self.passable)
-            {
-                skips.insert(group.clone(), position.read_to.min(lost.end));
-            }
+        for position in positions.values_mut() {
+            position.learn(&self, review);
         }
-        let mut counts = BTreeMap::from_iter(skips.values().map(|offset| (*offset, 0)));
+        let passable = self.read_passable(&context.target, positions).await?;
+        let may_skip =
+            |it: &Position| !self.topic.task.is_table && it.may_skip(&self.log, &passable);
+        let lost_end = self.state.span().end;
+        let mut counts = BTreeMap::new();
         if review == Review::AfterCopy {
+            let skipping = positions.values().filter(|position| may_skip(position));
+            counts.extend(skipping.map(|position| (position.read_to.min(lost_end), 0)));
             self.count_returned(context, &mut counts).await?;
         }
         let mut effects = Vec::new();
         for (group, position) in positions.iter() {
-            let offsets_read = self.state.lost_below(position.read_to);
-            let (read, skipped) = match skips.get(group) {
-                None => (offsets_read, 0),
-                Some(_) if review == Review::Plan => (offsets_read, offsets_read),
-                Some(offset) => (counts[offset], counts[offset].min(self.state.contiguous)),
+            // Only the staging topic shows which of the offsets have a record.
+            let counted = counts.get(&position.read_to.min(lost_end)).copied();
+            let read = counted.unwrap_or(self.state.lost_below(position.read_to));
+            let skipped = match review {
+                _ if !may_skip(position) => 0,
+                Review::AfterCopy => read.min(self.state.contiguous),
+                Review::Plan | Review::BeforeCopy => read,
             };
+            let mut offset = position.next(&self.log);
+            if skipped > 0 && review != Review::BeforeCopy {
+                offset = offset.max(self.own().start + skipped);
+            }
             let valid = position.valid(&self.log);
-            let offset = match skipped {
-                0 => position.next(&self.log),
-                _ => self.passable.end + skipped,
-            };
-            let unread = self.state.lost_below(lost.end) - offsets_read;
-            let perhaps_read = if position.is_exact { 0 } else { unread };
-            // A record of another producer can still prevent the move.
-            let surely_skipped = if review == Review::AfterCopy {
-                skipped
-            } else {
-                0
-            };
+            let (read_again_max, harm) = self.judge(*position, read, skipped, review);
             effects.push(GroupEffect {
                 group: group.to_string(),
                 topic: self.key.0.to_string(),
                 partition: self.key.1,
                 new_offset: (!position.is_fixed && valid != Some(offset)).then_some(offset),
                 skipped,
-                read_again: if self.topic.task.is_table {
-                    0
-                } else {
-                    read - skipped
-                },
-                read_again_max: read - surely_skipped + perhaps_read + position.rewound,
-                unread,
+                read_again_max,
+                unread: self.unread(*position),
                 may_miss: position.is_fixed && valid.is_none(),
+                harm: if self.is_guarded {
+                    harm
+                } else {
+                    Harm::default()
+                },
             });
         }
         Ok(effects)
+    }
+
+    /// The lost offsets that a group is not known to have read.
+    fn unread(&self, position: Position) -> i64 {
+        self.state.lost_below(i64::MAX) - self.state.lost_below(position.read_to)
+    }
+
+    /// The most offsets that a group reads twice, and its harm. It has `read` so many of the
+    /// returned ones, and is moved past `skipped` of them.
+    fn judge(&self, position: Position, read: i64, skipped: i64, review: Review) -> (i64, Harm) {
+        let own = self.own();
+        let (end, is_move_certain) = match review {
+            Review::AfterCopy => (self.state.copy_end(), true),
+            // Without the guard, a record of another producer can still prevent the move.
+            _ => (self.log.end, self.is_guarded && own.end >= self.log.end),
+        };
+        let repeated = if is_move_certain {
+            read - skipped
+        } else {
+            read
+        };
+        // The first run has judged the doubt, and its commit has replaced the evidence.
+        let is_known = position.is_exact || (self.is_guarded && self.topic.step == Step::Staged);
+        let unread = self.unread(position);
+        let perhaps_read = if is_known { 0 } else { unread };
+        let has_newer = self.log.start < own.start || own.end < end;
+        let doubtful = position.rewound + if has_newer { unread } else { perhaps_read };
+        let read_again_max = repeated + perhaps_read + position.rewound;
+        (read_again_max, Harm { repeated, doubtful })
     }
 }
 

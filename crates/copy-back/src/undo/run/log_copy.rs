@@ -1,4 +1,4 @@
-//! Appends the lost records of one partition exactly once, while other producers write to it.
+//! Appends the lost records of one partition exactly once, even if other producers write to it.
 //!
 //! Every run uses the same producer ID, and a batch's sequence number counts the records before it,
 //! so the target appends a batch only at its place. The state advances only when a batch is read
@@ -9,6 +9,8 @@
 //! 2. Produce the next batch. After a kill, the target may have the batch or may still append it.
 //! 3. Read the batch back, and continue with step 2.
 //! 4. Every few seconds, store the checkpoint. A kill leaves an older one, which step 1 updates.
+//!
+//! If another producer's record would harm a group, the copy stops as soon as it reads one back.
 //!
 //! If the target deletes records before they are read back, the sequence number of the next batch
 //! shows how many they were.
@@ -29,28 +31,64 @@ use crate::copy::batches::{Batch, Digest, TopicRules, pack, pack_selected};
 use crate::copy::disks::DiskGuard;
 use crate::copy::intent::{Intent, Position};
 use crate::copy::records::{self, Uncommitted, unreadable};
+use crate::copy::target::rules;
 use crate::undo::checkpoint::{Checkpoint, CopyState, Task};
 use crate::undo::checks::size_guard::SizeGuard;
 use crate::undo::context::{Context, staging_key};
-use crate::undo::obstacle::Obstacle;
+use crate::undo::obstacle::{Obstacle, foreign_write};
 use crate::undo::reader::{Deleted, Reader, visit_records};
 
 const SAVE_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) struct LogCopy<'a> {
-    pub(crate) context: &'a Context<'a>,
+    context: &'a Context<'a>,
     pub(crate) target: &'a Brokers,
-    pub(crate) task: &'a Task,
-    pub(crate) key: Key,
-    pub(crate) rules: TopicRules,
-    pub(crate) state: &'a mut CopyState,
+    task: &'a Task,
+    key: Key,
+    rules: TopicRules,
+    state: &'a mut CopyState,
     /// Without the staging topic, batches are only counted, and each offset counts as a record.
     pub(crate) has_staging: bool,
     /// The offsets that the target has deleted before they were read, since the last own batch.
-    pub(crate) unseen: Option<Range<i64>>,
+    unseen: Option<Range<i64>>,
+    /// The offset of the last batch of another producer that has been read.
+    last_foreign: Option<i64>,
+    /// From this offset on, such a batch stops the copy.
+    pub(crate) guarded_from: Option<i64>,
 }
 
-impl LogCopy<'_> {
+/// Adds to the `state` of a checkpoint what a killed run has appended since. After an error, fewer
+/// records count as returned, and the run reports that error.
+pub(crate) async fn catch_up(context: &Context<'_>, task: &Task, key: &Key, state: &mut CopyState) {
+    // No rule matters to a batch that is only counted.
+    let unused = rules(&Default::default(), &Default::default(), None);
+    let mut copy = LogCopy::new(context, task, key.clone(), unused, state);
+    copy.has_staging = false;
+    let _ = copy.settle().await;
+}
+
+impl<'a> LogCopy<'a> {
+    pub(crate) fn new(
+        context: &'a Context<'a>,
+        task: &'a Task,
+        key: Key,
+        rules: TopicRules,
+        state: &'a mut CopyState,
+    ) -> LogCopy<'a> {
+        LogCopy {
+            context,
+            target: &context.target,
+            task,
+            key,
+            rules,
+            state,
+            has_staging: true,
+            unseen: None,
+            last_foreign: None,
+            guarded_from: None,
+        }
+    }
+
     pub(crate) async fn run(mut self, disks: &DiskGuard, mut meter: SizeGuard) -> Result<()> {
         let mut retry = Retry::new(self.target.retry_limit);
         let mut saved = Instant::now();
@@ -118,6 +156,9 @@ impl LogCopy<'_> {
             false => pack_selected(&batches, select, producer, &self.rules),
         };
         for batch in packed.map_err(|error| unreadable(&staging, error))? {
+            if self.guarded_from.is_some() && self.last_foreign >= self.guarded_from {
+                return Err(foreign_write(&self.key));
+            }
             disks.admit(&[&self.key], batch.stored_bytes).await?;
             let end = self.state.target_next;
             meter.admit(self.target, end, &batch).await?;
@@ -155,6 +196,8 @@ impl LogCopy<'_> {
             for batch in &fetched.batches {
                 if batch.header.producer_id == self.state.producer_id {
                     self.verify(batch, sent.take()).await?;
+                } else {
+                    self.last_foreign = Some(batch.header.base_offset);
                 }
                 self.state.target_next = batch.header.next_offset();
             }

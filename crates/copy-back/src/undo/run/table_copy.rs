@@ -4,8 +4,9 @@
 //! 1. Read the staging topic and the target.
 //! 2. Append again each newer record that an interrupted run has overwritten.
 //! 3. Append one batch of old values, and read the target to its end.
-//! 4. If a producer wrote one of these keys just before the batch, append its record again. Then
-//!    continue with step 3.
+//! 4. If a producer wrote one of these keys just before the batch, wait for the end of its
+//!    transaction, and append its record again.
+//! 5. Continue with step 3, unless the log has grown by more than the undo's own records.
 //!
 //! No progress is stored. A kill leaves some keys without their old value. **A kill between steps 3
 //! and 4 leaves an old value after a newer record,** and consumers see it until the next run's
@@ -24,9 +25,9 @@ use crate::copy::disks::DiskGuard;
 use crate::copy::records::{self, unreadable};
 use crate::undo::checkpoint::CopyState;
 use crate::undo::checks::size_guard::SizeGuard;
-use crate::undo::checks::tables::{RUN_WAIT, stable_ends};
 use crate::undo::context::staging_key;
 use crate::undo::keys::{Keys, Purpose};
+use crate::undo::obstacle::foreign_write;
 use crate::undo::producer::is_undo;
 use crate::undo::reader::{Deleted, Reader};
 
@@ -38,6 +39,8 @@ pub(crate) struct TableCopy<'a> {
     pub(crate) state: &'a mut CopyState,
     pub(crate) keys: Keys,
     pub(crate) producer: Producer,
+    /// Where the log ends if nobody else has written since the plan.
+    pub(crate) own_end: i64,
     pub(crate) disks: &'a DiskGuard,
     pub(crate) meter: SizeGuard,
 }
@@ -53,8 +56,6 @@ impl TableCopy<'_> {
     pub(crate) async fn run(mut self) -> Result<()> {
         let key = self.key.clone();
         let staging = staging_key(&key);
-        // The last batch of an interrupted run must be readable before the tables are compared.
-        self.target.replicated_ends(slice::from_ref(&key)).await?;
         while self.keys.needs_pass() {
             self.load(&staging).await?;
             self.repair().await?;
@@ -98,19 +99,28 @@ impl TableCopy<'_> {
             .await?;
         // Each pass has other keys, so it reads the whole target.
         self.state.target_next = 0;
-        self.keep_up().await
+        self.check_alone().await?;
+        self.read_to(self.own_end).await
     }
 
-    /// As [`TableCopy::catch_up`], but fails if a long transaction would outdate what it reads.
-    async fn keep_up(&mut self) -> Result<()> {
-        let ends = stable_ends(self.target, slice::from_ref(&self.key), RUN_WAIT).await?;
-        self.read_to(ends[0]).await
+    /// Fails if another producer has written, even in a transaction that is still open.
+    async fn check_alone(&self) -> Result<()> {
+        match records::offset(self.target, &self.key, Bound::HighWatermark).await? == self.own_end {
+            true => Ok(()),
+            false => Err(foreign_write(&self.key)),
+        }
     }
 
     /// Reads the target up to the end that it has now.
     async fn catch_up(&mut self) -> Result<()> {
         let end = records::offset(self.target, &self.key, Bound::HighWatermark).await?;
-        self.read_to(end).await
+        self.read_to(end).await.map_err(|error| match error {
+            AdminError::Retriable(text) => AdminError::NotReached(format!(
+                "{text}. Keys of that table may have an outdated value until you stop its \
+                 producer, and run the command again"
+            )),
+            error => error,
+        })
     }
 
     async fn read_to(&mut self, end: i64) -> Result<()> {
@@ -143,9 +153,8 @@ impl TableCopy<'_> {
 
     /// Appends one batch of what is due among `batches`, and returns whether there was any.
     async fn append(&mut self, batches: &[Batch], purpose: Purpose) -> Result<bool> {
-        match purpose {
-            Purpose::NewerValue => self.catch_up().await?,
-            Purpose::OldValue => self.keep_up().await?,
+        if purpose == Purpose::NewerValue {
+            self.catch_up().await?;
         }
         let select = |record| self.keys.select(purpose, record);
         let packed = pack_selected(batches, select, self.producer, &self.rules);
@@ -161,6 +170,7 @@ impl TableCopy<'_> {
             let end = self.state.target_next;
             self.disks.admit(&[&self.key], batch.stored_bytes).await?;
             self.meter.admit(self.target, end, &batch).await?;
+            self.check_alone().await?;
         }
         let before = self.state.records;
         let request = BTreeMap::from([(self.key.clone(), batch.bytes.clone())]);
@@ -168,6 +178,7 @@ impl TableCopy<'_> {
             .retrying(|| records::produce(self.target, &request))
             .await?;
         self.meter.count(&batch);
+        self.own_end += i64::from(batch.intent.records);
         self.producer.1 = batch.intent.next_sequence(self.producer.1);
         self.catch_up().await?;
         if self.state.records == before {

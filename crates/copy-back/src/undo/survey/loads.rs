@@ -23,7 +23,7 @@ use crate::copy::space::{self, Load};
 use crate::copy::target::{TargetTopics, rules};
 use crate::undo::checkpoint::CopyState;
 use crate::undo::context::{Context, Loads, Step, TopicUndo, staging_key};
-use crate::undo::run::log_copy::LogCopy;
+use crate::undo::run::log_copy;
 use crate::undo::run::target;
 use crate::undo::survey::losses::Density;
 
@@ -64,6 +64,19 @@ impl Sizes<'_> {
         if self.topics.iter().all(|topic| topic.partitions.is_empty()) {
             return Ok(());
         }
+        let is_unmeasured = |it: &&TopicUndo| {
+            let first = loads.get(&(it.name.clone(), 0));
+            it.task.is_table
+                && it.awaits_restore()
+                && first.is_some_and(|it| it.limits.size.is_some())
+        };
+        plan.unchecked
+            .extend(self.topics.iter().filter(is_unmeasured).map(|topic| {
+            format!(
+                "whether the last values of {} fit its retention.bytes. The run checks that first",
+                topic.name
+            )
+        }));
         let batch_limit = BatchLimit::choose(target, None).await;
         plan.notes.extend(batch_limit.undo_notes());
         let appended = |mut loads: Loads| {
@@ -161,22 +174,13 @@ impl Log<'_> {
         let task = &self.topic.task;
         let is_limited = self.load.limits.size.is_some();
         if is_limited && self.topic.step == Step::Staged && !task.is_table {
-            let mut copy = LogCopy {
-                context,
-                target: &context.target,
-                task,
-                key: self.load.key.clone(),
-                rules: self.rules,
-                state: &mut self.state,
-                has_staging: false,
-                unseen: None,
-            };
-            // A killed run is ahead of its checkpoint. After an error, more records count.
-            let _ = copy.settle().await;
+            log_copy::catch_up(context, task, &self.load.key, &mut self.state).await;
         }
         let lost = self.state.lost_within(self.state.next..i64::MAX);
         let mut total = Addition::default();
-        if let Some(log) = self.archived {
+        if self.archived.is_some() && is_limited && task.is_table {
+            // Only its last values return, and their size is unknown until they are restored.
+        } else if let Some(log) = self.archived {
             total.records = self.state.lost_below(i64::MAX);
             let (bytes, offsets) = (log.bytes, log.end_offset - log.start_offset);
             total.record_bytes = Density { bytes, offsets }.bytes_of(total.records.min(offsets));

@@ -11,7 +11,7 @@ use tarn_admin::brokers::{Offsets, Result, TopicInfo};
 use tarn_client::Bound;
 use tarn_wire::{Str, Uuid};
 
-use crate::undo::checkpoint::{Checkpoint, Mistake, Receipt};
+use crate::undo::checkpoint::{Checkpoint, Receipt};
 use crate::undo::context::{Context, TopicUndo, keys_of, parse, staging_name};
 
 /// The undo of a topic, as far as Tarn has recorded it.
@@ -114,12 +114,7 @@ pub(crate) async fn has_original(
     archive: Option<&Archive>,
 ) -> Result<bool> {
     if !undo.is_snapshot() {
-        let point_ms = match undo.task.mistake {
-            Mistake::Deletion { since_ms } => since_ms,
-            Mistake::BadValues { point_ms, .. } => Some(point_ms),
-            Mistake::LostTopic => undo.task.restored_since_ms.or(undo.task.last_point_ms),
-        };
-        let known = archive.zip(point_ms);
+        let known = archive.zip(undo.point_ms());
         return Ok(known.is_some_and(|(archive, time_ms)| has_point(archive, &undo.name, time_ms)));
     }
     if !has_mirror_topic(undo, on_tarn) {

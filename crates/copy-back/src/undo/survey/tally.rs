@@ -154,16 +154,10 @@ impl Partition<'_> {
     }
 
     fn log_copy(&mut self, rules: TopicRules, has_staging: bool) -> LogCopy<'_> {
-        LogCopy {
-            context: self.context,
-            target: &self.context.target,
-            task: &self.topic.task,
-            key: self.key.clone(),
-            rules,
-            state: &mut self.state,
-            has_staging,
-            unseen: None,
-        }
+        let (task, key) = (&self.topic.task, self.key.clone());
+        let mut copy = LogCopy::new(self.context, task, key, rules, &mut self.state);
+        copy.has_staging = has_staging;
+        copy
     }
 
     /// The number of returned records before the first one that the target still has.

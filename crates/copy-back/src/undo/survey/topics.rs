@@ -376,10 +376,7 @@ impl<'a> Survey<'a> {
     }
 
     fn last_point_ms(&self, name: &str) -> Option<i64> {
-        match &self.selection.standing {
-            Standing::DeletedOnTarn(times) | Standing::Retired(times) => times.get(name).copied(),
-            Standing::Mirrored | Standing::FailedOver => None,
-        }
+        self.context.last_points_ms.get(name).copied()
     }
 
     fn notice(&self, name: &Str, cause: Cause) -> Option<&Notice> {
@@ -652,6 +649,7 @@ impl<'a> Survey<'a> {
             name: name.clone(),
             task,
             step: Step::Planned,
+            is_resumed: false,
             partitions: Vec::new(),
         })
     }
@@ -677,14 +675,14 @@ impl<'a> Survey<'a> {
                     readers.add_earlier(key, &group.id, offset, group.is_share_group);
                 } else if is_lost(&key.0) {
                     // The deletion of records that preceded the loss can have raised this offset.
-                    readers.add_reader(key, &group.id, group.is_share_group);
+                    readers.add_earlier(key, &group.id, 0, group.is_share_group);
                 }
             }
         }
         for group in found.restore.iter().flat_map(|plan| &plan.offsets) {
             for offset in group.offsets.iter().filter(|it| is_lost(&it.topic_name)) {
                 let key = (offset.topic_name.clone(), offset.partition_index);
-                readers.add_reader(key, &group.group_id, group.is_share);
+                readers.add_earlier(key, &group.group_id, 0, group.is_share);
             }
         }
         self.add_earlier_offsets(found, readers).await;
@@ -696,11 +694,7 @@ impl<'a> Survey<'a> {
         let Context { admin, mirror, .. } = self.context;
         let mut by_point = BTreeMap::<i64, Vec<String>>::new();
         for topic in &found.topics {
-            let point_ms = match topic.task.mistake {
-                Mistake::Deletion { since_ms } => since_ms,
-                _ => topic.task.restored_since_ms.or(topic.task.last_point_ms),
-            };
-            if let Some(time_ms) = point_ms {
+            if let Some(time_ms) = topic.point_ms() {
                 by_point
                     .entry(time_ms)
                     .or_default()

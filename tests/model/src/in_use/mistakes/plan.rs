@@ -70,7 +70,8 @@ pub enum Feature {
     RunningGroup,
     /// The producers write between an event and its answer.
     NewerWrites,
-    /// They also write while an undo runs.
+    /// They also write while an undo runs, so the operator accepts repeats in a log. In a table,
+    /// they write until an error says to stop them.
     WritesDuringUndo,
     /// The operator corrects a wrong config only when a rejection names it.
     LateCorrection,

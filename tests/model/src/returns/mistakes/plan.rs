@@ -167,6 +167,9 @@ impl Plan {
         if random.percent(65) {
             features.extend(RUNNING_PRODUCERS);
         }
+        if seed % 5 < 2 {
+            features.remove(&Feature::WritesDuringUndo);
+        }
         features.extend(random.percent(50).then_some(Feature::RunningGroup));
         let reaction_rounds = random.below(3);
         let interruption = random.percent(55).then(|| {

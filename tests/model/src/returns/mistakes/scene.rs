@@ -125,15 +125,20 @@ impl<'a> Scene<'a> {
         world.note(&format!("  it has {left:?} now"));
         self.applications.ledger.suffered(event, &before, &left);
         self.applications.ledger.end_lag();
-        self.applications.running = Running {
-            producers: self.plan.has(Feature::NewerWrites),
-            readers: self.plan.has(Feature::RunningGroup),
-        };
+        self.start_applications();
         Ok(has_effect.then_some(Damage {
             first: event,
             last: event,
             began_ms,
         }))
+    }
+
+    /// Starts those that run between an event and its answer.
+    fn start_applications(&mut self) {
+        self.applications.running = Running {
+            producers: self.plan.has(Feature::NewerWrites),
+            readers: self.plan.has(Feature::RunningGroup),
+        };
     }
 
     /// Returns whether the change has an effect.
@@ -218,7 +223,7 @@ impl mistakes::Scene for Scene<'_> {
     }
 
     fn running_groups(&self, topic: Topic) -> Vec<&'static str> {
-        let is_running = self.plan.has(Feature::RunningGroup);
+        let is_running = self.applications.running.readers;
         let readers = WORKLOAD.readers.iter();
         let running = readers.filter(|(_, input, _)| is_running && *input == topic);
         Vec::from_iter(running.map(|(group, ..)| *group))
@@ -259,7 +264,21 @@ impl mistakes::Scene for Scene<'_> {
         Ok(outcome)
     }
 
+    fn stop_applications(&mut self) -> Result {
+        self.world.note("The applications stop");
+        self.applications.running = Running {
+            producers: false,
+            readers: false,
+        };
+        Ok(())
+    }
+
+    fn read_to_the_end(&mut self, _topic: Topic) -> Result {
+        self.applications.read_to_the_end()
+    }
+
     fn resume(&mut self, Damage { first, .. }: &Damage) -> Result {
+        self.start_applications();
         if self.ledger().definitions.contains_key(&first.topic) {
             self.applications.absent.remove(&first.topic);
             self.lost.remove(&first.topic);

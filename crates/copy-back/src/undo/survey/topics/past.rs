@@ -1,6 +1,8 @@
 //! What the history and the archive show of earlier deletions. The undo of a lost topic is the last
 //! one that can return them. Changes nothing.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use tarn_admin::brokers::Result;
@@ -17,20 +19,75 @@ use crate::undo::survey::topics::archived::RecordedDeletion;
 /// The points are searched for the causes of this many of the last deletions of each topic.
 const EXPLAINED_MAX: usize = 8;
 
+/// What the topics kept, by the time of a point.
+type Points = BTreeMap<i64, BTreeMap<Str, Keeping>>;
+
 impl Survey<'_> {
-    async fn keeping_at(&self, name: &Str, time_ms: i64) -> Result<Option<Keeping>> {
-        let plan = self.point_of(vec![name.to_string()], time_ms).await?;
-        Ok(plan.originals.first().map(|it| self.former_in(it).keeping))
+    /// What a topic kept in a point. A plan costs the broker as much for one topic as for all, so
+    /// the first request for a point also names the other topics whose deletions it may explain.
+    async fn keeping_at(
+        &self,
+        name: &Str,
+        time_ms: i64,
+        known: &mut Points,
+    ) -> Result<Option<Keeping>> {
+        if let Entry::Vacant(entry) = known.entry(time_ms) {
+            let may_explain = |name: &&Str| {
+                let mut deletions = self.past.deletions(name).iter();
+                let is_purged = self
+                    .past
+                    .topics(name)
+                    .iter()
+                    .any(|it| it.purged_ms >= Some(time_ms));
+                !is_purged
+                    && deletions.any(|it| {
+                        self.past
+                            .points_around(name, it.time_ms)
+                            .binary_search(&time_ms)
+                            .is_ok()
+                    })
+            };
+            let names = self.selection.names.iter().filter(may_explain);
+            let all = self
+                .keepings_at(names.map(Str::to_string).collect(), time_ms)
+                .await;
+            // One topic that the point lacks fails the request, and each topic is then asked alone.
+            entry.insert(all.unwrap_or_default());
+        }
+        match known[&time_ms].get(name) {
+            Some(keeping) => Ok(Some(*keeping)),
+            None => Ok(self
+                .keepings_at(vec![name.to_string()], time_ms)
+                .await?
+                .remove(name)),
+        }
+    }
+
+    async fn keepings_at(
+        &self,
+        names: Vec<String>,
+        time_ms: i64,
+    ) -> Result<BTreeMap<Str, Keeping>> {
+        let plan = self.point_of(names, time_ms).await?;
+        let topics = plan.originals.iter();
+        Ok(topics
+            .map(|it| (it.topic_name.clone(), self.former_in(it).keeping))
+            .collect())
     }
 
     /// Moves the `--since` of a deletion before a recent change with which the topic keeps less.
-    async fn explain(&self, name: &Str, deletion: &mut RecordedDeletion) -> Result<()> {
+    async fn explain(
+        &self,
+        name: &Str,
+        deletion: &mut RecordedDeletion,
+        known: &mut Points,
+    ) -> Result<()> {
         let mut points_ms = self.past.points_around(name, deletion.time_ms);
         let [first_ms, .., last_ms] = *points_ms else {
             return Ok(());
         };
-        let before = self.keeping_at(name, first_ms).await?;
-        let after = self.keeping_at(name, last_ms).await?;
+        let before = self.keeping_at(name, first_ms, known).await?;
+        let after = self.keeping_at(name, last_ms, known).await?;
         let both = before.zip(after);
         let Some((before, after)) = both.filter(|(then, later)| later.keeps_less_than(*then))
         else {
@@ -40,7 +97,7 @@ impl Survey<'_> {
         // The change lies between the first and the last of the remaining points.
         while points_ms.len() > 2 {
             let middle = points_ms.len() / 2;
-            points_ms = match self.keeping_at(name, points_ms[middle]).await? {
+            points_ms = match self.keeping_at(name, points_ms[middle], known).await? {
                 Some(then) if !then.keeps_less_than(before) => &points_ms[middle..],
                 _ => &points_ms[..=middle],
             };
@@ -52,11 +109,12 @@ impl Survey<'_> {
     /// Completes the deletions of the selected topics, whose events have only a time.
     pub(super) async fn find_changed_configs(&mut self) {
         let selection = self.selection;
+        let mut known = Points::new();
         for name in &selection.names {
             let mut deletions = self.past.deletions(name).to_vec();
             for deletion in deletions.iter_mut().rev().take(EXPLAINED_MAX) {
                 // A point that was discarded or purged meanwhile shows nothing.
-                if let Err(error) = self.explain(name, deletion).await
+                if let Err(error) = self.explain(name, deletion, &mut known).await
                     && error.is_retriable()
                 {
                     self.past.gap = Some(error.to_string());

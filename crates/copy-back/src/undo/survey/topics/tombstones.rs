@@ -7,7 +7,6 @@
 use tarn_admin::brokers::Result;
 use tarn_admin::{AdminError, PartitionRow, span, utc};
 use tarn_mirror_model::compaction_pause::{MIN_LAG, resumed};
-use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_types::TimeMs;
 use tarn_types::defaults::DELETE_RETENTION_MS;
 
@@ -88,11 +87,9 @@ impl Survey<'_> {
                     "Topic {name} is a table that can have lost its records {time}, and its \
                      delete.retention.ms keeps a tombstone for only {}. So a key that an \
                      application has deleted since then could return. --force returns such keys \
-                     too. If the mirror has an archive, {} puts the earlier table into a new topic",
+                     too\n{}",
                     span(retention_ms),
-                    Command::mirror(Subcommand::Restore, &self.context.mirror)
-                        .operand(name)
-                        .with("--to TIME")
+                    self.context.restore_advice(&[topic])
                 )));
             }
         }
