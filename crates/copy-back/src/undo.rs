@@ -378,13 +378,11 @@ impl Undo<'_> {
         guarded.append(&mut self.table_ends);
         let copied = copy::run(context, topics, &rules, loads, &self.displaced, &guarded).await;
         // A copy that a guard has stopped moves the groups too, because they may be started next.
-        if matches!(copied, Ok(()) | Err(AdminError::NotReached(_))) {
-            self.report.groups = self
-                .readers
-                .review(context, topics, Review::AfterCopy)
-                .await?;
+        if !matches!(copied, Ok(()) | Err(AdminError::NotReached(_))) {
+            return copied;
         }
-        copied?;
+        let moved = self.readers.review(context, topics, Review::AfterCopy);
+        self.report.groups = copied.and(moved.await)?;
         repeats::confirm(&self.report.groups)?;
         // The retention check must see the real size limit. Step 7 reports a topic that exceeds it.
         let displaced = &self.displaced;

@@ -73,7 +73,7 @@ fn a_table_needs_room_for_one_value_of_each_key() {
 /// The table comes from the archive, so only the run can measure its last values.
 #[test]
 fn an_archived_table_needs_room_for_its_last_values_before_the_first_change() {
-    let versions = "A write t 0\n".repeat(30);
+    let versions = "A write t 99\n".repeat(30);
     for (newer_bytes, code, words) in [(10, 0, "fit its retention.bytes"), (900, 1, "displace")] {
         let script = format!(
             "{CREATE}
