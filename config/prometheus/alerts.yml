@@ -77,6 +77,18 @@ groups:
             Paused partitions fall behind and are not included in the lag metrics. Resume them with
             `tarn mirror resume`, or silence this alert.
 
+      - alert: TarnMirrorNoStandby
+        expr: tarn_mirror_partitions{state="STOPPED"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Mirror {{ $labels.mirror }} has {{ $value }} partitions without a standby
+          description: >-
+            Their topics have moved to this cluster, which has the only copy of their new records.
+            `tarn mirror status {{ $labels.mirror }}` names the next step. The alert ends when the
+            topics are mirrored again, or when the mirror is deleted.
+
       - alert: TarnMirrorOffsetsSkipped
         expr: time() - tarn_mirror_last_skip_timestamp_seconds < 3600
         labels: {severity: critical}

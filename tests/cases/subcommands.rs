@@ -221,7 +221,8 @@ fn topics_are_literal_names_and_only_the_confirmed_ones_fail_over() {
     assert_eq!(refused["plan"]["failover"], json!([dash]));
     assert!(!text(tarn, "config m").contains(&dash));
 
-    fails(tarn, "delete m --yes", (1, "rejected"));
+    let refused = fails(tarn, "delete m", (1, "notConfirmed"));
+    assert_eq!(refused["plan"]["endedTopics"], json!([dash, dot]));
     fails(
         tarn,
         &format!("failover m {dot} no-such-topic --yes"),

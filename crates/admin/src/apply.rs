@@ -1,7 +1,7 @@
 //! Reconciles mirrors with a file: creates them, alters their configs and adds new topics.
 //!
 //! It only adds topics that the destination does not have, so it cannot truncate one or make a
-//! promoted one read-only. It rejects configs with which the brokers would do that, or fail over.
+//! promoted one read-only. It rejects configs with which the brokers would do that.
 
 mod diff;
 mod file;
@@ -93,21 +93,6 @@ fn in_mirror(mirror: &str, error: AdminError) -> AdminError {
     }
 }
 
-/// Fails unless there are no `topics`.
-fn reject<'a>(
-    topics: impl IntoIterator<Item = &'a String>,
-    problem: &str,
-    remedy: &str,
-) -> Result<()> {
-    let topics = Vec::from_iter(topics.into_iter().map(String::as_str)).join(", ");
-    match topics.is_empty() {
-        true => Ok(()),
-        false => Err(AdminError::Precondition(format!(
-            "{problem}: {topics}. {remedy}"
-        ))),
-    }
-}
-
 impl Admin {
     /// Compares the file with the cluster, and has the brokers validate what they can. Changes
     /// nothing.
@@ -162,7 +147,7 @@ impl Admin {
             }
             self.events.warn(futile.to_string());
         }
-        check_no_failover(&diff, current)?;
+        diff.ended_topics = ended_topics(&diff, current)?;
         if diff.changes_config(|key| [TOPICS_INCLUDE, TOPICS_EXCLUDE].contains(&key)) {
             self.check_no_rejoin(&before, &diff.wanted, current).await?;
         }
@@ -225,11 +210,14 @@ impl Admin {
         let topics = topics.into_iter().filter(|it| !it.is_internal);
         let mut names = BTreeSet::from_iter(topics.filter_map(|it| it.name.map(String::from)));
         names.retain(|it| after(it) && !before(it) && !current.members.contains_key(it));
-        reject(
-            &names,
-            &format!("{TOPICS_INCLUDE} would select topics that are writable on the destination"),
-            "Exclude them, or add them with tarn mirror add",
-        )
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(AdminError::Precondition(format!(
+            "{TOPICS_INCLUDE} would select topics that are writable on the destination: {}. \
+             Exclude them, or add them with tarn mirror add",
+            Vec::from_iter(names).join(", ")
+        )))
     }
 
     /// Those of `topics` that the destination has.
@@ -353,31 +341,19 @@ fn add(diff: &MirrorDiff, topics: &[String]) -> TopicChange {
     }
 }
 
-/// Fails if the brokers would fail a topic over because of the new configs.
-fn check_no_failover(diff: &MirrorDiff, current: &Current) -> Result<()> {
-    let active = || current.active(&diff.mirror);
-    let remedy = "Use tarn mirror failover or promote first";
-    if diff.changes_config(|key| key == TOPICS_EXCLUDE) {
-        let patterns = diff
-            .wanted
-            .failover_patterns()
-            .map_err(AdminError::failed)?;
-        let excluded = active().map(|it| it.0).filter(|it| patterns.matches(it));
-        reject(
-            excluded,
-            &format!("{TOPICS_EXCLUDE} would fail over"),
-            remedy,
-        )?;
-    }
+/// The topics whose copy the brokers end because of the new configs.
+fn ended_topics(diff: &MirrorDiff, current: &Current) -> Result<Vec<String>> {
+    let exclude = diff.wanted.failover_patterns();
+    let exclude = exclude.map_err(AdminError::failed)?;
+    let excludes = diff.changes_config(|key| key == TOPICS_EXCLUDE);
     // Once it is unset, the brokers' default applies, which may be `stop`.
     let is_unset = diff.wanted.get(DELETION_POLICY).is_none();
     let may_stop = is_unset || diff.wanted.deletion_policy() == DeletionPolicy::Stop;
-    if may_stop && diff.changes_config(|key| key == DELETION_POLICY) {
-        let failed = active().filter(|it| it.1.has_failed).map(|it| it.0);
-        let problem = format!("Changing {DELETION_POLICY} could fail over FAILED topics");
-        reject(failed, &problem, remedy)?;
-    }
-    Ok(())
+    let stops_failed = may_stop && diff.changes_config(|key| key == DELETION_POLICY);
+    let ended = current.active(&diff.mirror).filter(|(topic, member)| {
+        (excludes && exclude.matches(topic)) || (stops_failed && member.has_failed)
+    });
+    Ok(ended.map(|(topic, _)| topic.clone()).collect())
 }
 
 /// Sorts the `listed` topics into new and skipped ones.
@@ -407,7 +383,8 @@ fn compare_topics(
     }
     let (include, _) = diff.wanted.topic_patterns().map_err(AdminError::failed)?;
     for (topic, _) in current.active(&mirror) {
-        if !listed.contains(topic) && !include.matches(topic) {
+        let is_selected = listed.contains(topic) || include.matches(topic);
+        if !is_selected && diff.ended_topics.binary_search(topic).is_err() {
             diff.skip(SkipReason::UnlistedTopic, topic);
         }
     }

@@ -39,6 +39,8 @@ pub(crate) struct MirrorMemory {
     pub(crate) failing_items: Vec<String>,
     /// Where the source last responded, if it has not at the current address.
     pub(crate) former_bootstrap: Option<String>,
+    /// Whether a switchover, and not a failover, has last moved topics to this cluster.
+    pub(crate) is_switched_over: bool,
     pub(crate) salvaged: BTreeSet<String>,
     pub(crate) failbacks: BTreeMap<String, FailbackMarks>,
     pub(crate) progress: BTreeMap<String, FailbackProgress>,
@@ -66,6 +68,7 @@ impl MirrorMemory {
         if !mirror.former_bootstrap_servers.is_empty() {
             self.former_bootstrap = Some(mirror.former_bootstrap_servers.to_string());
         }
+        self.is_switched_over |= mirror.is_switched_over;
         for recovery in &mirror.recoveries {
             let topic = recovery.topic_name.to_string();
             if recovery.is_salvaged {

@@ -10,8 +10,6 @@ use crate::describe::{MirrorRow, NoticeRow, PartitionRow};
 use crate::health::Health;
 use crate::problems::{Problem, is_covered, source_fault};
 
-/// A cause with more lines than this gets a single one.
-const LINES_MAX: usize = 3;
 /// Replaces the remedies that offer a failover, once no topic is left to fail over.
 const RESTORE_AFTER_FAILOVER: &str = "The topics have failed over, and do not need the source. To \
                                       return to it, restore the source and the network to it.";
@@ -97,7 +95,7 @@ impl Diagnosis {
 
     /// Adds the lines of one cause. Without a title, they are never grouped.
     fn add(&mut self, title: Option<&str>, lines: Vec<String>) {
-        match title.filter(|_| lines.len() > LINES_MAX) {
+        match title.filter(|_| lines.len() > 1) {
             Some(title) => {
                 self.problems
                     .push(format!("{title}: {}. The first: {}", lines.len(), lines[0]))

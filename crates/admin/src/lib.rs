@@ -21,6 +21,7 @@ mod client;
 mod client_access;
 pub mod cluster_plan;
 mod consistent;
+mod delete;
 mod describe;
 mod diagnosis;
 mod drill;
@@ -73,6 +74,7 @@ pub use client_access::ClientAccess;
 pub use consistent::{
     ApplicationEffects, Consistency, TornTransaction, TruncatedPartition, some_of,
 };
+pub use delete::DeletePlan;
 pub use describe::{
     ConfigRow, Description, MirrorRow, NoticeRow, PartitionRow, TarnFields, Throttle,
 };
@@ -87,7 +89,7 @@ pub use history::{EVENT_KINDS, History, HistoryEvent, HistoryQuery, RecordedLoss
 pub use lag::Lag;
 pub use late_fence::TopicFence;
 pub use loss::{Loss, LossState, PartitionLoss};
-pub use mirrors::{DeletePlan, UnfencePlan};
+pub use mirrors::UnfencePlan;
 pub use patterns::{check_pattern, comma_list};
 pub use phases::{LateRange, Phase, PhaseReport};
 pub use plan::{BeforeChange, ChangePlan, ChangeReport, Limits, TopicFailure};

@@ -1,10 +1,7 @@
-//! Creates and deletes mirrors, and lists the fences that they have left.
+//! Creates mirrors, checks their configs, and lists the fences that they have left.
 
-use serde::Serialize;
 use tarn_mirror_model::config::{self, start};
 use tarn_mirror_model::notice::Cause;
-use tarn_mirror_model::promotion::manual_lift_command;
-use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::state::MirrorState;
 use tarn_types::now_ms;
 use tarn_wire::Str;
@@ -17,18 +14,6 @@ use crate::error::AdminError;
 use crate::topics::Topics;
 use crate::units::{check_unit, without_unit, without_units};
 
-/// What deleting a mirror leaves in place.
-#[derive(Debug, Serialize)]
-pub struct DeletePlan {
-    /// The topics that have failed over. They stay as ordinary topics.
-    pub topics: Vec<String>,
-    /// The topics that stay fenced at the source.
-    pub fenced: Vec<String>,
-    /// The command that lifts the fences, including those that the source has not confirmed.
-    #[serde(skip)]
-    pub unfence: Option<Command>,
-}
-
 /// What an unfence does.
 #[derive(Debug)]
 pub struct UnfencePlan {
@@ -39,7 +24,7 @@ pub struct UnfencePlan {
     pub released: Topics,
 }
 
-fn topics_with(description: &Description, cause: Cause) -> Vec<String> {
+pub(crate) fn topics_with(description: &Description, cause: Cause) -> Vec<String> {
     let notices = description.notices.iter().map(|row| &row.notice);
     let matching = notices.filter(|notice| notice.cause == cause);
     matching.map(|notice| notice.item.to_string()).collect()
@@ -147,8 +132,8 @@ impl Admin {
         Ok(())
     }
 
-    /// The topics that setting these configs fails over, because `mirror.topics.exclude` matches
-    /// them. A paused topic is failed over when it is resumed.
+    /// The topics whose copy these configs end, because `mirror.topics.exclude` matches them. That
+    /// of a paused topic ends when it is resumed.
     pub async fn excluded_topics(
         &self,
         mirror: &str,
@@ -168,70 +153,6 @@ impl Admin {
         topics.dedup();
         topics.retain(|it| patterns.matches(it));
         Ok(topics)
-    }
-
-    /// Checks that all topics of the mirror have failed over, and that no undo is unfinished.
-    pub async fn plan_delete(&self, mirror: &str) -> Result<DeletePlan, AdminError> {
-        let description = self.describe(Some(mirror)).await?;
-        let rows = &description.rows;
-        if let Some(row) = rows
-            .iter()
-            .find(|it| it.state != MirrorState::Stopped && !it.is_removed())
-        {
-            return Err(AdminError::Precondition(format!(
-                "Cannot delete mirror {mirror}: topic {} is {}. If the applications stay on the \
-                 source, end the copy without changing the source: {}",
-                row.topic,
-                row.state,
-                Command::mirror(Subcommand::Failover, mirror)
-                    .on_all_topics()
-                    .with("--fence=false")
-            )));
-        }
-        let undos = topics_with(&description, Cause::UndoUnfinished);
-        if !undos.is_empty() {
-            return Err(AdminError::Precondition(format!(
-                "Cannot delete mirror {mirror}: the undo of {} has not finished. Finish it, or \
-                 give it up: {}",
-                listed(&undos),
-                Command::abandon_undo(mirror, &undos)
-            )));
-        }
-        let mut topics = Vec::from_iter(rows.iter().map(|it| it.topic.clone()));
-        topics.dedup();
-        let fenced = topics_with(&description, Cause::Fence);
-        let any_fence = topics_to_unfence(&description.notices).next();
-        let unfence = Command::mirror(Subcommand::Unfence, mirror).on_all_topics();
-        Ok(DeletePlan {
-            topics,
-            fenced,
-            unfence: any_fence.map(|_| unfence),
-        })
-    }
-
-    /// Deletes a mirror. Its fences stay at the source to keep old producers out, and no mirror can
-    /// lift them later, so each gets a warning with the command that does.
-    pub async fn delete_mirror(&self, mirror: &str) -> Result<(), AdminError> {
-        let description = self.describe(Some(mirror)).await;
-        self.delete(mirror).await?;
-        let cluster_id = self.cluster.view().cluster_id.unwrap_or_default();
-        let Ok(description) = description else {
-            return Ok(());
-        };
-        for (cause, state) in [
-            (Cause::Fence, "is still fenced at the source. To"),
-            (
-                Cause::FencePending,
-                "will not be fenced. If it is already, to",
-            ),
-        ] {
-            for topic in topics_with(&description, cause) {
-                let command = manual_lift_command(&cluster_id, mirror, &topic);
-                self.events
-                    .warn(format!("topic {topic} {state} lift the fence: {command}"));
-            }
-        }
-        Ok(())
     }
 
     /// Those of `topics` that are fenced at the source, or will be when it responds.

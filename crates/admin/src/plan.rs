@@ -118,14 +118,17 @@ impl ChangeReport {
         self.loss = Some(loss);
     }
 
-    /// Replaces the verdict on a failover, and the warning that follows from it.
-    fn set_verdict(&mut self, verdict: Option<MirrorVerdict>) {
-        let warning = match &verdict {
-            _ if self.adds_fence => MirrorVerdict::fence_warning(verdict.as_ref()),
+    /// The warnings that follow from a verdict on a failover.
+    fn warnings_of(&self, verdict: Option<&MirrorVerdict>) -> Vec<String> {
+        Vec::from_iter(match verdict {
+            _ if self.adds_fence => MirrorVerdict::fence_warning(verdict),
             Some(verdict) if !self.topics.is_empty() => verdict.failover_warning(),
             _ => None,
-        };
-        self.warnings = Vec::from_iter(warning);
+        })
+    }
+
+    fn set_verdict(&mut self, verdict: Option<MirrorVerdict>) {
+        self.warnings = self.warnings_of(verdict.as_ref());
         self.verdict = verdict;
     }
 
@@ -249,9 +252,10 @@ impl Admin {
         let rows = description.as_ref().map(|it| it.rows.as_slice());
         let mut members = members(rows.unwrap_or_default());
         let mut candidates = self.candidates(&change).await?;
-        // A failover of all topics must not fence an excluded one at the source.
-        if action == Action::Failover && change.topics == Topics::All {
-            for row in rows.into_iter().flatten().filter(|row| row.is_excluded()) {
+        // A failover must not fence an excluded topic at the source, unless it is named.
+        if action == Action::Failover {
+            let excluded = rows.into_iter().flatten().filter(|row| row.is_excluded());
+            for row in excluded.filter(|row| !change.topics.entries().contains(&row.topic)) {
                 members.remove(row.topic.as_str());
                 candidates.remove(&row.topic);
             }

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use tarn_admin::{Admin, ConfigChange, ErrorKind};
-use tarn_mirror_model::config::BOOTSTRAP_SERVERS;
 use tarn_mirror_model::config::unknown::is_harmless;
+use tarn_mirror_model::config::{BOOTSTRAP_SERVERS, definition};
 use tarn_security::sasl::{Mechanism, jaas_with_password};
 
 use crate::action::ActionRequest;
@@ -32,9 +32,16 @@ fn configs_to_set(admin: &Admin, request: &ActionRequest) -> Result<Configs, Api
     Ok(configs)
 }
 
-/// Only the names: values may be secrets.
-fn names(configs: &Configs) -> Value {
-    first(configs.iter().map(|(key, _)| key))
+/// Whether the value of this config may be a secret.
+pub(crate) fn is_secret(key: &str) -> bool {
+    definition(key).is_none_or(|definition| definition.sensitive)
+}
+
+fn shown(configs: &Configs) -> Value {
+    first(configs.iter().map(|(key, value)| match is_secret(key) {
+        true => format!("{key}=(hidden)"),
+        false => format!("{key}={value}"),
+    }))
 }
 
 /// The configs of a new mirror, and the preview.
@@ -45,7 +52,11 @@ pub(crate) async fn create(
     let configs = configs_to_set(admin, request)?;
     admin.check_create(&request.mirror, &configs).await?;
     admin.check_new_patterns(&configs).await?;
-    let preview = json!({"configs": names(&configs)});
+    // With a list of topics, the broker contacts the source as the job does.
+    admin
+        .validate_create(&request.mirror, &configs, Some(&[]))
+        .await?;
+    let preview = json!({"configs": shown(&configs)});
     Ok((configs, preview))
 }
 
@@ -69,8 +80,8 @@ pub(crate) async fn alter(
     }
     if let Some(topic) = admin.excluded_topics(mirror, &configs).await?.first() {
         let message = format!(
-            "mirror.topics.exclude would fail over topic {topic}. Fail it over first, to see what \
-             that loses"
+            "mirror.topics.exclude would end the copy of topic {topic}. Set it with tarn mirror \
+             config, which asks first"
         );
         return Err(ApiError::new(ErrorKind::Rejected, message));
     }
@@ -78,7 +89,7 @@ pub(crate) async fn alter(
         .check_altered_patterns(mirror, &configs, &request.unset)
         .await?;
     let preview = json!({
-        "configs": names(&configs),
+        "configs": shown(&configs),
         "unset": first(&request.unset),
     });
     let set = (configs.iter().cloned()).map(|(key, value)| ConfigChange::Set(key, value));

@@ -19,6 +19,7 @@ pub mod bounds;
 pub(crate) mod coordinators;
 mod final_sync;
 mod gate;
+mod late_commits;
 mod outputs;
 pub mod plan;
 pub mod promotion;
@@ -57,6 +58,7 @@ pub use self::bounds::assumed_source_start;
 use self::coordinators::Coordinators;
 pub use self::coordinators::LocalGroups;
 use self::final_sync::Failovers;
+use self::late_commits::LateCommits;
 use self::round::Round;
 pub use self::schedule::GroupSyncStats;
 use self::truncations::Truncations;
@@ -99,6 +101,7 @@ pub(crate) struct MirrorGroups {
     types: Mutex<BTreeMap<GroupType, usize>>,
     /// Whether the source may have hidden all groups when it last responded.
     are_hidden: AtomicBool,
+    late_commits: LateCommits,
     failovers: Failovers,
     truncations: Truncations,
     /// Offsets that were written between rounds, and are not counted yet.
@@ -191,7 +194,7 @@ impl GroupSync {
         *self.of(mirror)?.stats.lock()
     }
 
-    /// Warns of disabled group protocols and of hidden groups, if this broker runs the rounds.
+    /// Reports disabled protocols, hidden groups and late commits, if this broker runs the rounds.
     pub fn notices(&self, mirror: &str) -> Vec<Notice> {
         let Some(groups) = self.of(mirror) else {
             return Vec::new();
@@ -203,6 +206,7 @@ impl GroupSync {
             let subject = Subject::Mirror(Str::from_static("hidden groups"));
             notices.push(Notice::new(Cause::HiddenGroups, subject, HIDDEN));
         }
+        notices.extend(groups.late_commits.notices(self.broker.now_ms()));
         notices
     }
 

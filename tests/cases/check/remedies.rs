@@ -171,7 +171,7 @@ fn the_remedies_lead_from_missing_permissions_to_a_fenced_consistent_failover() 
     write(of_tarn.port("USERS"), 0);
     assert!(tarn.cluster().end_offset("t1", 0) > 1_000_000);
     write(of_source.port("USERS"), 29);
-    tool.follow("unfence", "fences");
+    tool.ok("unfence m --all");
     write(of_source.port("USERS"), 0);
     for name in transactions {
         source

@@ -193,6 +193,8 @@ fn faults_that_pass(watched: &mut Watched) {
         &["MirrorPartitionsFailed"],
     );
     watched.mirrors("--remove --topic deleted --wait");
+    watched.expect("a topic has failed over", &["MirrorNoStandby"]);
+    here.call("delete_topic", json!({"topic": "deleted"}));
 
     watched.source.process().freeze(true);
     watched.expect("the source is silent", &["MirrorLagUnknown"]);
@@ -242,6 +244,7 @@ fn faults_that_stay(watched: &mut Watched) -> i32 {
     watched.expect("the source is killed", &alerts);
     watched.mirrors("--remove --topic busy|idle|purged|rotten --wait");
     watched.await_true("absent(tarn_mirror_source_reachable)");
+    watched.await_true(r#"ALERTS{alertname="TarnMirrorNoStandby",alertstate="firing"}"#);
     watched.mirrors("--delete");
     here.call("delete_topic", json!({"topic": "rotten"}));
     watched.expect("none: failed over, and the mirror deleted", &["LogDamaged"]);

@@ -24,6 +24,15 @@ fn assert_rejected(tarn: &Tarn, words: &str) {
     assert_eq!(state(), before);
 }
 
+/// The apply must ask before it ends the copy of `topic`.
+#[track_caller]
+fn assert_asks_about(tarn: &Tarn, topic: &str) {
+    let before = text(tarn, "config m");
+    let report = fails(tarn, APPLY, (1, "notConfirmed"));
+    assert_eq!(report["plan"]["mirrors"][0]["endedTopics"], json!([topic]));
+    assert_eq!(text(tarn, "config m"), before);
+}
+
 fn assert_dry_run_checks_a_new_mirror(tarn: &Tarn, source: &str) {
     let reference =
         "security.protocol=SSL\nssl.key.password=${directory:/run/tarn-secrets:password}\n";
@@ -128,14 +137,14 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
         &source,
         &["configs: {mirror.source.topic.deletion.policy: stop}"],
     );
-    assert_rejected(tarn, &format!("could fail over FAILED topics: {second}"));
+    assert_asks_about(tarn, &second);
     // Without the config, the mirror would inherit the brokers' policy.
     text(
         tarn,
         "config m --set mirror.source.topic.deletion.policy=fail",
     );
     write(tarn, &source, &[]);
-    assert_rejected(tarn, &format!("could fail over FAILED topics: {second}"));
+    assert_asks_about(tarn, &second);
 }
 
 #[test]
@@ -155,7 +164,7 @@ fn no_topic_is_failed_over_resumed_or_added_again() {
         &source,
         &[&format!("configs: {{mirror.topics.exclude: {paused}}}")],
     );
-    assert_rejected(tarn, &format!("would fail over: {paused}"));
+    assert_asks_about(tarn, &paused);
 
     text(tarn, &format!("failover m {failed} --yes"));
     text(tarn, &format!("pause m {paused}"));

@@ -23,6 +23,9 @@ pub struct MirrorDiff {
     pub configs: Vec<ConfigDiff>,
     /// The topics to add, sorted.
     pub topics: Vec<String>,
+    /// The topics whose copy the new configs end, sorted. That needs a confirmation.
+    #[serde(rename = "endedTopics", skip_serializing_if = "Vec::is_empty")]
+    pub ended_topics: Vec<String>,
     /// Differences that an apply leaves alone, sorted by reason.
     pub skipped: Vec<Skipped>,
     /// Whether the mirror has been reconciled.
@@ -84,7 +87,7 @@ pub enum SkipReason {
     FailedOver,
     /// A listed topic is paused.
     Paused,
-    /// A mirrored topic is not in the file. Removing it would be a failover.
+    /// A mirrored topic is not in the file. Only an exclusion ends its copy.
     UnlistedTopic,
     /// A secret, or a config of a later release, is not in the file. It could not be restored.
     UnlistedConfig,

@@ -6,14 +6,15 @@
 //! Guards M-51.
 
 use serde::Serialize;
+use tarn_mirror_model::check::Item;
 use tarn_mirror_model::failback::Omission;
+use tarn_mirror_model::lists::names;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_types::one_line;
 
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, TopicSet};
-use crate::consistent::some_of;
 use crate::health::Health;
 
 const SOURCE_CLIENT_CONFIG: &str = "--to-command-config FILE";
@@ -123,6 +124,35 @@ pub(super) fn advice_line(text: &str, action: Option<&AdvisedAction>) -> String 
 
 impl Facts<'_> {
     pub(super) fn advice(&self, diagnosis: Diagnosis) -> Advice {
+        use Diagnosis::{AwaitingSource, FailedOver, Fenced, ReverseMirror};
+        let mut advice = self.next_step(diagnosis);
+        let may_stay = matches!(
+            diagnosis,
+            AwaitingSource | ReverseMirror | Fenced | FailedOver
+        );
+        if may_stay && self.is_switched_over() && !self.has_source_taken_over {
+            advice.text = format!("{}\n{}", self.offer_stay(), advice.text);
+        }
+        advice
+    }
+
+    /// The other way on after a switchover. The action remains the next command of the return.
+    fn offer_stay(&self) -> String {
+        let is_calm =
+            self.cause_to_act_on().is_none() && self.failing_ids().is_empty() && !self.is_lagging();
+        let lead = match is_calm {
+            true => "No action is needed while the applications run on Tarn. ",
+            false => "",
+        };
+        let step = match self.is_after_failover() {
+            true => "delete the mirror",
+            false => "promote the other topics, and then delete the mirror",
+        };
+        let delete = self.on_mirror(Subcommand::Delete);
+        format!("{lead}To stay on Tarn for good, {step}: {delete}")
+    }
+
+    fn next_step(&self, diagnosis: Diagnosis) -> Advice {
         let resume = |health| self.on_topics(Subcommand::Resume, &self.topics_with_health(health));
         match diagnosis {
             Diagnosis::NoQuorum => Advice::say(
@@ -130,8 +160,8 @@ impl Facts<'_> {
                  no failover is possible.",
             ),
             Diagnosis::Empty if !self.omitted_topics(Omission::Excluded).is_empty() => Advice::say(
-                "mirror.topics.exclude has failed over all its topics. To return them to the \
-                 mirror, first remove them from that list.",
+                "mirror.topics.exclude has ended the copy of all its topics. To return them to \
+                 the mirror, first remove them from that list.",
             ),
             Diagnosis::Empty => Advice::run(
                 "To copy the topics of the source:",
@@ -151,6 +181,7 @@ impl Facts<'_> {
             Diagnosis::UnfinishedUndo => self.continue_undo(),
             Diagnosis::Failed => self.retry_failed(),
             Diagnosis::Paused => Advice::run("To continue copying:", resume(Health::Paused)),
+            Diagnosis::NotReady if self.fails_for_late_commit() => self.move_late_group(),
             Diagnosis::Stalled | Diagnosis::NotReady if self.check.is_none() => Advice::run(
                 "To see the cause and its remedy:",
                 self.on_mirror(Subcommand::Check),
@@ -163,13 +194,7 @@ impl Facts<'_> {
                 let remedy = self.failing_item().and_then(|item| item.remedy.as_deref());
                 Advice::say(remedy.unwrap_or("Resolve the problems that the status shows."))
             }
-            Diagnosis::Lagging => Advice::say(
-                "No action is needed while the lag falls. If it keeps growing, the mirror needs a \
-                 higher rate.",
-            ),
-            Diagnosis::Healthy if self.has_notice(Cause::LateRecords) => self.export_late(),
-            Diagnosis::Healthy if self.has_notice(Cause::Salvaged) => self.export_salvaged(),
-            Diagnosis::Healthy => Advice::say("No action is needed."),
+            Diagnosis::Lagging | Diagnosis::Healthy => self.follow_notices(diagnosis),
             _ if self.awaits_replacement(diagnosis) => self.explain_replacement(),
             Diagnosis::NewTopics => self.copy_new_topics(),
             Diagnosis::AwaitingSource => self.await_source(),
@@ -184,6 +209,61 @@ impl Facts<'_> {
         }
     }
 
+    fn follow_notices(&self, diagnosis: Diagnosis) -> Advice {
+        const HIGHER_RATE: &str = "keeps growing, the mirror needs a higher rate.";
+        let cause = match (self.cause_to_act_on(), diagnosis) {
+            (None, Diagnosis::Healthy) => return Advice::say("No action is needed."),
+            (None, _) => {
+                let text = format!("No action is needed while the lag falls. If it {HIGHER_RATE}");
+                return Advice::say(text);
+            }
+            (Some(Cause::LateCommit), _) => return self.move_late_group(),
+            (Some(Cause::LateRecords), _) => return self.export_late(),
+            (Some(Cause::Salvaged), _) => return self.export_salvaged(),
+            (Some(cause), _) => cause,
+        };
+        let mut text = Text::default();
+        if diagnosis == Diagnosis::Lagging {
+            text.note(format!("If the lag {HIGHER_RATE}"));
+        }
+        let (rule, items) = (cause.rule(), names(self.topics_with_notice(cause)));
+        text.note(format!("{}: {items}.", rule.summary.trim_end_matches(':')));
+        text.add(rule.advice);
+        text.say()
+    }
+
+    /// Whether the last check has failed only because a group is ahead after a failback.
+    fn fails_for_late_commit(&self) -> bool {
+        self.has_notice(Cause::LateCommit)
+            && self.check.is_none()
+            && self.failing_ids() == [Item::Groups.id()]
+    }
+
+    /// It names no offset. A consumer can commit one that it has reached before the truncation, and
+    /// on Kafka that one can lie beyond records that it has not read.
+    fn move_late_group(&self) -> Advice {
+        let mut text = Text::default();
+        text.note(format!(
+            "A group has advanced in {} on Tarn since the failback, so it repeats that work on \
+             Kafka. If it reads the standby on purpose, add it to mirror.groups.exclude.",
+            names(self.topics_with_notice(Cause::LateCommit))
+        ));
+        let (group, place) = match &self.late_commit {
+            Some(it) => (it.group.as_str(), format!("{}:{}", it.topic, it.partition)),
+            None => ("GROUP", "TOPIC:PARTITION".to_owned()),
+        };
+        let reset = Command::new(Subcommand::ResetGroup)
+            .operand(group)
+            .option("--topic", &place)
+            .with("--to OFFSET")
+            .with("--bootstrap-server HOST:PORT");
+        text.add(format!(
+            "Stop its consumers. Its offset on Tarn can mean another record on Kafka, so find its \
+             first unprocessed record there, and move it on Kafka: {reset}"
+        ));
+        text.say()
+    }
+
     /// Whether the usual advice is a failback that an unfinished replacement would reject.
     fn awaits_replacement(&self, diagnosis: Diagnosis) -> bool {
         use Diagnosis::{FailedOver, FailingBack, Fenced};
@@ -196,7 +276,7 @@ impl Facts<'_> {
         let failed = self.topics_with_health(Health::Failed);
         let retriable = &failed - &self.topics_with_notice(Cause::OldFormat);
         if retriable.is_empty() {
-            let topics = some_of(&Vec::from_iter(failed.into_iter().map(String::from)));
+            let topics = names(failed);
             return Advice::say(format!(
                 "The message format of {topics} is older than 0.11, and cannot be mirrored. {}",
                 Cause::OldFormat.rule().advice

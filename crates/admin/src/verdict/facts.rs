@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::ConnectFault;
-use tarn_metadata::failback::Cutover;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::check::Item;
 use tarn_mirror_model::failback::Omission;
 use tarn_mirror_model::notice::{Cause, Notice};
@@ -60,6 +60,13 @@ pub(crate) struct FailingItem {
     pub(crate) is_warning: bool,
 }
 
+/// A partition in which a group is further on this cluster than at the source.
+pub(super) struct LateCommit {
+    pub group: String,
+    pub topic: String,
+    pub partition: i32,
+}
+
 /// The fields from `check` on are gathered only where they matter.
 pub(super) struct Facts<'a> {
     pub mirror: &'a str,
@@ -82,12 +89,18 @@ pub(super) struct Facts<'a> {
     /// Of the topics that have failed over.
     pub recorded_loss: Loss,
     pub clients: ClientAccess,
+    /// Of this cluster, on the listener that the caller uses.
+    pub own_address: String,
+    /// Whether the reverse mirror at the source has ended, so that an add is possible.
+    pub has_source_taken_over: bool,
 
     /// From the checkpoints of the failback. `None` if they were not read.
     pub copy_positions: Option<BTreeMap<Key, CopyPosition>>,
 
     /// `None` if the offsets were not compared.
     pub groups_ahead: Option<GroupsAhead>,
+    /// The first one of those that a notice reports, if the caller may describe its group.
+    pub late_commit: Option<LateCommit>,
 }
 
 impl<'a> Facts<'a> {
@@ -106,8 +119,11 @@ impl<'a> Facts<'a> {
             is_source_secured: false,
             recorded_loss: Loss::default(),
             clients: ClientAccess::default(),
+            own_address: String::new(),
+            has_source_taken_over: false,
             copy_positions: None,
             groups_ahead: None,
+            late_commit: None,
         }
     }
 
@@ -173,6 +189,27 @@ impl<'a> Facts<'a> {
 
     pub(super) fn has_problem(&self) -> bool {
         self.notices.iter().any(NoticeRow::is_problem)
+    }
+
+    /// The most urgent cause that asks for an action. The archive keeps what a compaction has
+    /// removed for only a limited time.
+    pub(super) fn cause_to_act_on(&self) -> Option<Cause> {
+        let causes = self.notices.iter().map(|row| row.notice.cause);
+        let asking = causes.filter(|cause| cause.rule().asks_for_action());
+        let first = [Cause::Compacted, Cause::LateCommit, Cause::LateRecords];
+        asking.min_by_key(|cause| (first.map(|urgent| urgent != *cause), *cause))
+    }
+
+    /// Whether a switchover has moved topics without a loss, and their return has not begun.
+    pub(super) fn is_switched_over(&self) -> bool {
+        let topics = self.failed_over_topics();
+        let has_stayed = |topic: &&str| self.progress_of(topic).phase == FailbackPhase::NotBegun;
+        self.memory.is_switched_over
+            && !topics.is_empty()
+            && topics.iter().all(has_stayed)
+            && self.omitted_topics(Omission::Lost).is_empty()
+            && self.recorded_loss.lost() <= Some(0)
+            && !self.has_notice(Cause::SplitBrain)
     }
 
     /// Whether topics have failed over, and their way back precedes the lag and the problems of the

@@ -9,7 +9,7 @@ use tarn_wire::messages::DescribeMirrorGroupsRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::diagnosis::Diagnosis;
-use super::facts::{Facts, FailingItem, FailoverCost, GroupsAhead, TopicSet};
+use super::facts::{Facts, FailingItem, FailoverCost, GroupsAhead, LateCommit, TopicSet};
 use super::report::MirrorVerdict;
 use crate::brokers::Brokers;
 use crate::client::Admin;
@@ -79,6 +79,7 @@ impl Admin {
         let mut facts = Facts::new(mirror, &description.rows, &description.notices);
         facts.memory = description.memory_of(mirror);
         facts.has_quorum = self.cluster.stale_broker().is_none();
+        facts.own_address = self.client_address();
         facts.clients.address = self.client_address();
         facts
     }
@@ -104,9 +105,19 @@ impl Admin {
             self.count_added_partitions(mirror, &grown, &mut facts.recorded_loss)
                 .await;
         }
+        if facts.is_mirrored_back() {
+            // The preview of an add is rejected while the source mirrors the topics from here.
+            let preview = timeout(FACT_WAIT_MAX, self.preview_truncation(mirror, &failed_over));
+            facts.has_source_taken_over =
+                matches!(preview.await, Ok(Ok(preview)) if preview.outcome().is_ok());
+        }
         self.read_checkpoints(&mut facts).await;
         if !facts.topics_ahead_on_kafka().is_empty() {
             facts.groups_ahead = self.groups_ahead(mirror).await;
+        }
+        let late = names(facts.topics_with_notice(Cause::LateCommit));
+        if !late.is_empty() {
+            facts.late_commit = self.late_commit(mirror, &late).await;
         }
 
         if Diagnosis::of(&facts).advises_failover() {
@@ -163,6 +174,22 @@ impl Admin {
         }
         let is_complete = response.problems.is_empty() && listed.is_some();
         (is_complete || !ahead.is_empty()).then_some(ahead)
+    }
+
+    async fn late_commit(&self, mirror: &str, topics: &[String]) -> Option<LateCommit> {
+        let read = timeout(FACT_WAIT_MAX, self.groups(Some(mirror), &Topics::All));
+        let groups = read.await.ok()?.ok()?.pop()?.groups;
+        groups.into_iter().find_map(|group| {
+            let row = group.offsets.into_iter().find(|row| {
+                let is_compared = row.source_offset.is_some() && !row.last_known;
+                is_compared && row.offset > row.source_offset && topics.contains(&row.topic)
+            })?;
+            Some(LateCommit {
+                group: group.group,
+                topic: row.topic,
+                partition: row.partition,
+            })
+        })
     }
 
     /// The groups that have read topics on this cluster which a failback of the sorted `selected`

@@ -1,12 +1,12 @@
 //! The first two lines of a verdict: what is the case, and what is lost. Pure.
 
+use tarn_mirror_model::lists::names;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::words::{count, subject};
 
 use super::diagnosis::Diagnosis;
 use super::facts::{Facts, SourceFault, is_live_item};
-use crate::consistent::some_of;
 use crate::describe::PartitionRow;
 use crate::format::{span, utc};
 use crate::health::Health;
@@ -31,11 +31,16 @@ impl Facts<'_> {
         format!("{} of {all}", matching.count())
     }
 
-    /// When the source last responded to any broker.
+    /// When the source last responded to a fetch, or else when the brokers first missed it. The lag
+    /// of a paused or failed partition has been unknown since it stopped fetching.
     fn silent_since_ms(&self) -> Option<i64> {
-        let faulty = self.active().filter(|row| row.tarn.source_fault.is_some());
+        let faulty = || self.active().filter(|row| row.tarn.source_fault.is_some());
+        let is_paused = |row: &&PartitionRow| row.state == MirrorState::Paused;
+        let fetching = faulty().filter(|row| !is_paused(row) && !row.is_failed());
         let since = |row: &PartitionRow| row.tarn.lag_unknown_since_ms.or(row.tarn.error_since_ms);
-        faulty.filter_map(since).max()
+        let paused = faulty().filter(is_paused);
+        let missed_ms = paused.filter_map(|row| row.tarn.error_since_ms).max();
+        fetching.filter_map(since).max().or(missed_ms)
     }
 
     pub(super) fn state(&self, diagnosis: Diagnosis) -> String {
@@ -44,7 +49,11 @@ impl Facts<'_> {
         if (1..self.topics().len()).contains(&failed_over) {
             let is = if failed_over == 1 { "is" } else { "are" };
             let topics = subject(failed_over, "topic", ["has", "have"]);
-            sentences.push(format!("{topics} failed over, and {is} not mirrored."));
+            let moved = match self.is_switched_over() {
+                true => "moved to this cluster",
+                false => "failed over",
+            };
+            sentences.push(format!("{topics} {moved}, and {is} not mirrored."));
         }
         let mut failing = self.failing_ids();
         failing.retain(|id| !is_live_item(id));
@@ -72,17 +81,15 @@ impl Facts<'_> {
                 let mirrored = self.active_topics();
                 let mut topics = self.deleted_topics();
                 topics.retain(|topic| mirrored.contains(topic) == is_at_source);
-                let topics = Vec::from_iter(topics.into_iter().map(String::from));
                 let place = match is_at_source {
                     true => "at the source",
                     false => "in failed-over topics",
                 };
-                let topics = some_of(&topics);
+                let topics = names(topics);
                 format!("Records were deleted {place} of mirror {mirror}: {topics}.")
             }
             Diagnosis::UnfinishedUndo => {
-                let topics = self.topics_with_notice(Cause::UndoUnfinished).into_iter();
-                let topics = some_of(&Vec::from_iter(topics.map(String::from)));
+                let topics = names(self.topics_with_notice(Cause::UndoUnfinished));
                 format!("Mirror {mirror} has an unfinished undo: {topics}.")
             }
             Diagnosis::NotReady => self.failed_check(),
@@ -171,6 +178,9 @@ impl Facts<'_> {
                     .iter()
                     .filter(|row| row.state != MirrorState::Stopped);
                 match stopping.count() {
+                    0 if self.is_switched_over() => {
+                        "has moved its topics to this cluster, and they accept writes".into()
+                    }
                     0 => "has failed over, and its topics accept writes".into(),
                     stopping => {
                         let partitions = subject(stopping, "partition", ["does", "do"]);

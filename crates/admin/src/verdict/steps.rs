@@ -63,7 +63,8 @@ impl NextSteps<'_> {
         }
     }
 
-    pub(crate) fn list(&self, fences: &[FenceState]) -> Vec<String> {
+    /// The steps that move the applications to this cluster.
+    fn moves(&self, fences: &[FenceState]) -> Vec<String> {
         let condition = self.condition();
         let mut steps = vec![fence_step(fences)];
         if self.any(may_have_lost) && self.any(|row| row.topic.ends_with(CHANGELOG_SUFFIX)) {
@@ -81,6 +82,11 @@ impl NextSteps<'_> {
                 self.clients.address, self.consumer_outlook
             )
         }));
+        steps
+    }
+
+    pub(crate) fn list(&self, fences: &[FenceState]) -> Vec<String> {
+        let mut steps = self.moves(fences);
         if self.any(may_have_lost) && !self.is_salvaged {
             let salvage = Command::mirror(Subcommand::Salvage, self.mirror).on_all_topics();
             steps.push(format!(
@@ -102,7 +108,7 @@ impl Facts<'_> {
 
     pub(super) fn next_steps(&self) -> Vec<String> {
         let topics = self.failed_over_topics();
-        if topics.is_empty() {
+        if topics.is_empty() || self.has_source_taken_over {
             return Vec::new();
         }
         let is_unfinished = self.has_notice(Cause::FailbackUnfinished);
@@ -139,6 +145,9 @@ impl Facts<'_> {
             is_salvaged: self.is_salvaged(),
             consumer_outlook: &consumer_outlook,
         };
-        steps.list(&Vec::from_iter(fences))
+        match self.needs_reverse_mirror() {
+            true => steps.moves(&Vec::from_iter(fences)),
+            false => steps.list(&Vec::from_iter(fences)),
+        }
     }
 }

@@ -1,11 +1,14 @@
 //! The situations and the sentences of verdicts.
 
 mod causes;
+mod cutover;
+mod switchover;
 mod way_back;
 
 use std::collections::BTreeSet;
 
 use tarn_client::ConnectFault;
+use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::notice::{Cause, Notice, lost_topic_remedy};
 use tarn_mirror_model::state::MirrorState;
 use tarn_mirror_model::usage::SourceState;
@@ -17,7 +20,7 @@ use super::*;
 use crate::brokers::Offsets;
 use crate::consistent::Consistency;
 use crate::describe::{NoticeRow, PartitionRow};
-use crate::failback_marks::{Difference, FailbackMarks, StoredOption};
+use crate::failback_marks::{FailbackMarks, FailbackProgress, OTHER_TOPIC_ID, StoredOption};
 use crate::loss::Loss;
 
 /// 2023-11-14T22:13:20Z.
@@ -106,8 +109,8 @@ fn only_a_disaster_has_no_safer_step_than_a_failover() {
         (vec![stopped("a")], Some(Cause::Tombstones), FailedOver, false),
         (vec![stopped("a")], Some(Cause::SplitBrain), SplitBrain, false),
         (vec![stopped("a")], Some(Cause::FailbackUnfinished), FailingBack, false),
-        (vec![stopped("a")], Some(Cause::FailbackVerified), FailedBack, false),
-        (vec![stopped("a"), stopped("b")], Some(Cause::FailbackVerified), FailedBack, false),
+        (vec![stopped("a")], Some(Cause::FailbackVerified), FailingBack, false),
+        (vec![stopped("a"), stopped("b")], Some(Cause::FailbackVerified), FailingBack, false),
         (vec![faulty(Credentials), faulty(NoResponse)], None, SourceDown, false),
         (vec![ok(), silent()], None, Stalled, true),
         (vec![ok(), silent()], Some(Cause::SourceUnavailable), Stalled, true),
@@ -359,10 +362,18 @@ fn the_advised_failback_only_appends_and_says_when_work_can_be_on_kafka_twice() 
     }
 }
 
-fn marks(options: &[StoredOption], differences: &[Difference]) -> FailbackMarks {
+fn marks(options: &[StoredOption], differences: i16) -> FailbackMarks {
     FailbackMarks {
         options: options.iter().map(|option| *option as i16).sum(),
-        differences: differences.iter().map(|kind| *kind as i16).sum(),
+        differences,
+    }
+}
+
+fn progress(phase: FailbackPhase, cutover: Cutover) -> FailbackProgress {
+    FailbackProgress {
+        phase,
+        cutover,
+        ..FailbackProgress::default()
     }
 }
 
@@ -377,11 +388,11 @@ fn continuing_a_failback_that_deletes_or_replaces_is_the_operators_choice() {
         (CopyAcls, "deletes the applications' ACLs"),
     ] {
         let mut facts = Facts::new("m", &rows, &notices);
-        let stored = marks(&[option, StoredOption::ResumeMirroring], &[]);
+        let stored = marks(&[option], 0);
         facts.memory.failbacks.insert("a".into(), stored);
         let verdict = verdict_of(&facts);
         let flag = option.flag();
-        let command = format!("tarn mirror failback m --all {flag} --resume-mirroring");
+        let command = format!("tarn mirror failback m --all {flag}");
         assert_eq!(verdict.action, None);
         assert!(verdict.advice.contains(effect), "{verdict}");
         assert!(verdict.advice.ends_with(&command), "{verdict}");
@@ -397,41 +408,18 @@ fn checkpoints(stored: &[(&str, &str)]) -> Offsets {
     offsets
 }
 
-#[test]
-fn tables_that_differ_are_a_choice_before_any_application_starts() {
-    let rows = ["a", "b", "c"].map(|topic| row(topic, MirrorState::Stopped));
-    let notices = ["a", "b", "c"].map(|topic| notice_of(topic, Cause::FailbackVerified));
-    for (keys, figure) in [(Some(12), "12 keys have"), (None, "some keys have")] {
-        let mut facts = Facts::new("m", &rows, &notices);
-        facts.differing_keys = keys;
-        facts.memory.failbacks.extend([
-            ("a".into(), marks(&[], &[Difference::Tables])),
-            (
-                "b".into(),
-                marks(&[], &[Difference::Tables, Difference::Acls]),
-            ),
-            ("c".into(), marks(&[], &[Difference::TopicIds])),
-        ]);
-        let verdict = verdict_of(&facts);
-        assert_eq!(verdict.diagnosis, Diagnosis::TablesDiffer);
-        for words in [figure, "keep Kafka's values", "--reconcile-tables"] {
-            assert!(verdict.advice.contains(words), "{verdict}");
-        }
-        let lines = verdict.to_string() + &verdict.next_steps.concat();
-        assert!(!lines.contains("Start the applications"), "{lines}");
-        let command = verdict.action.unwrap().command;
-        assert_eq!(command, "tarn mirror failback m a b --dry-run");
-    }
-}
-
 /// Fails unless the command leaves the data on Kafka alone, or only appends to it.
 fn assert_keeps_kafkas_data(command: &str) {
-    const FAILBACK_OPTIONS: [&str; 7] = [
+    const FAILBACK_OPTIONS: [&str; 11] = [
         "--all",
         "--dry-run",
         "--copy-new-topics",
         "--accept-removal",
-        "--resume-mirroring",
+        "--reconcile-tables=false",
+        "--keep-offsets=false",
+        "--copy-new-topics=false",
+        "--copy-configs=false",
+        "--copy-acls=false",
         "--to-bootstrap-server",
         "--to-command-config",
     ];
@@ -454,7 +442,7 @@ fn diagnoses_with_any_marks(mut facts: Facts<'_>) -> BTreeSet<usize> {
     options.extend([Vec::new(), StoredOption::ALL.to_vec()]);
     let mut diagnoses = BTreeSet::new();
     for options in &options {
-        for differences in [&[][..], &[Difference::Tables], &[Difference::TopicIds]] {
+        for differences in [0, OTHER_TOPIC_ID] {
             let stored = marks(options, differences);
             facts.memory.failbacks.insert("a".into(), stored);
             let verdict = verdict_of(&facts);
@@ -483,8 +471,13 @@ fn no_diagnosis_advises_a_command_that_deletes_or_replaces_data_on_kafka() {
         vec![row("a", Stopped)],
         vec![row("a", Stopped), row("b", Mirroring)],
     ];
-    let circumstances: [fn(&mut Facts<'_>); 8] = [
+    let circumstances: [fn(&mut Facts<'_>); 10] = [
         |_| {},
+        |facts| facts.memory.is_switched_over = true,
+        |facts| {
+            let finished = progress(FailbackPhase::Finished, Cutover::Done);
+            facts.memory.progress.insert("a".into(), finished);
+        },
         |facts| facts.has_quorum = false,
         |facts| facts.memory.former_bootstrap = Some("kafka:9092".into()),
         |facts| facts.memory.failing_items = vec!["acls".into()],

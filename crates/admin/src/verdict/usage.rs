@@ -189,6 +189,12 @@ impl<'a> Facts<'a> {
         states.any(|state| matches!(state, SourceState::Tarn | SourceState::MirrorsBack))
     }
 
+    /// Whether the source has mirrored all failed-over topics from this cluster.
+    pub(super) fn is_mirrored_back(&self) -> bool {
+        let returning = self.topics_where(|row| row.usage.source == SourceState::MirrorsBack);
+        !returning.is_empty() && returning == self.failed_over_topics()
+    }
+
     /// Empty if applications use Tarn, because they may read or write any of the topics there.
     pub(super) fn topics_to_mirror_again(&self) -> TopicSet<'a> {
         let returned = self.topics_with_notice(Cause::FailbackVerified);

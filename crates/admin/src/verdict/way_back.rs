@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use tarn_metadata::failback::FailbackPhase;
 use tarn_mirror_model::failback::Omission;
+use tarn_mirror_model::lists::names;
 use tarn_mirror_model::notice::Cause;
 use tarn_mirror_model::remedy::{Command, Subcommand};
 use tarn_mirror_model::usage::SourceState;
@@ -17,7 +18,6 @@ use tarn_mirror_model::words::{count, subject};
 use super::advice::{Advice, Text};
 use super::facts::{Facts, TopicSet};
 use super::usage::{TopicUsage, UsedSide};
-use crate::consistent::some_of;
 use crate::failback_marks::{SKIPS_LOST, StoredOption};
 use crate::failback_state::REPLACEMENT_CHOICES;
 use crate::format::utc;
@@ -35,8 +35,12 @@ const STAY_FENCED: &str =
 const RETURN_PROGRESS: &str =
     "If groups have read them on Tarn, only a failback returns that progress";
 
-fn names(topics: &TopicSet<'_>) -> String {
-    some_of(&Vec::from_iter(topics.iter().map(ToString::to_string)))
+/// For the next step, whose length must not grow with the number of topics.
+fn few(topics: &TopicSet<'_>) -> String {
+    match topics.len() {
+        ..=3 => names(topics),
+        many => count(many, "topic"),
+    }
 }
 
 /// A failback to advise.
@@ -76,14 +80,13 @@ impl Facts<'_> {
         let usage = self.usage();
         let mut text = Text::default();
         if !usage.iter().any(TopicUsage::has_used_tarn) {
-            let whose = match self.is_after_failover() {
-                true => "",
-                false => " of the failed-over topics",
-            };
-            let address = &self.clients.address;
-            text.add(format!(
-                "Point the applications{whose} at {address}, if they are to move."
-            ));
+            let place = format!("at {}, if they are to move.", self.clients.address);
+            match self.is_after_failover() {
+                true => text.add(format!("Point the applications {place}")),
+                false => text.note(format!(
+                    "Point the applications of the moved topics {place}"
+                )),
+            }
         }
         text.note_each(both_sides(&usage));
         text
@@ -114,10 +117,14 @@ impl Facts<'_> {
             text.add("Wait until the brokers of this cluster report what the failover has lost.");
             return text.say();
         }
+        if self.is_switched_over() {
+            text.add("To return to Kafka, wait until the source responds.");
+            return text.say();
+        }
         let awaited = self.awaited_topics();
         let scope = match awaited == self.failed_over_topics() {
             true => String::new(),
-            false => format!(" of {}", names(&awaited)),
+            false => format!(" of {}", few(&awaited)),
         };
 
         text.add(format!(
@@ -169,30 +176,40 @@ impl Facts<'_> {
         self.on_mirror(Subcommand::Add).on_topics(listed)
     }
 
-    /// The commands run on the source, so they are no action of this cluster.
+    /// A command that runs on the source is no action of this cluster.
     pub(super) fn mirror_in_reverse(&self) -> Advice {
         let topics = self.failed_over_topics();
-        let on_topics = |command: Command| command.on_topics(topics.iter().copied());
-        let mirror_again = on_topics(self.on_mirror(Subcommand::Add));
-        let mut text = self.sides();
-        let returning = self.topics_where(|row| row.usage.source == SourceState::MirrorsBack);
-        if returning == topics {
+        let mut text = Text::default();
+        if self.has_source_taken_over {
+            text.note("The source has mirrored the topics back, and accepts writes again.");
+            text.add("Start the applications there. To make this cluster their standby:");
+            return text.finish_in_full(self.add_again(&topics));
+        }
+        if self.is_mirrored_back() {
             text.note("The source has mirrored the topics back.");
             text.add(format!(
                 "To return the applications, promote the topics there. After that, run on this \
-                 cluster: {mirror_again}"
+                 cluster: {}",
+                self.add_again(&topics).full_line()
             ));
             return text.say();
         }
+        if let Some(mut text) = self.false_alarm() {
+            text.note(
+                "If groups have read them here, only a reverse mirror returns that progress.",
+            );
+            return self.stay_on_source(text, &topics);
+        }
         let on_reverse = |subcommand| Command::mirror(subcommand, "back");
-        let create = on_reverse(Subcommand::Create).with("--source HOST:PORT");
-        let add = on_topics(on_reverse(Subcommand::Add));
+        let create = on_reverse(Subcommand::Create).option("--source", &self.own_address);
+        let add = on_reverse(Subcommand::Add).on_topics(topics.iter().copied());
+        text = self.sides();
         text.note(
             "The source can mirror too, so a reverse mirror returns the topics, and saves the \
              records that the failover lost.",
         );
         text.add(format!(
-            "Stop the source's clients, and run there, with this cluster's address: {create}; {add}"
+            "Stop the source's clients, and run there: {create}; {add}"
         ));
         text.say()
     }
@@ -242,7 +259,7 @@ impl Facts<'_> {
             text.add(format!(
                 "First stop the producers of {} on the source, because a fence does not stop \
                  super users.",
-                names(&growing)
+                few(&growing)
             ));
         }
         text.run("Save the lost records:", self.salvage())
@@ -258,7 +275,7 @@ impl Facts<'_> {
         let mut text = self.sides();
         text.add(format!(
             "To return to Kafka, first stop the old producers of {} there.",
-            names(&fenced)
+            few(&fenced)
         ));
         let growing = self.topics_where(|row| row.usage.source_growth > Some(0));
         if !growing.is_empty() {
@@ -414,7 +431,7 @@ impl Facts<'_> {
         let effects = destructive_effects(&options);
         if !effects.is_empty() {
             text.note_each(effects);
-            let choice = "If its command is no longer running, and you choose to continue it:";
+            let choice = "If its command has ended, and you choose to continue:";
             failback.explain(&mut text, choice);
             text.add(failback.command().to_string());
             return text.say();
@@ -525,7 +542,7 @@ fn both_sides(usage: &[TopicUsage]) -> Option<String> {
     let counts = |topic: &TopicUsage| {
         let on_tarn = match (topic.written_on_tarn, &topic.groups_ahead_on_tarn) {
             (Some(offsets @ 1..), _) => count(offsets, "offset"),
-            (_, groups) => format!("read by {}", some_of(groups.as_ref()?)),
+            (_, groups) => format!("read by {}", names(groups.as_ref()?)),
         };
         let on_kafka = count(topic.written_on_kafka?, "offset");
         let name = &topic.topic;
@@ -535,7 +552,7 @@ fn both_sides(usage: &[TopicUsage]) -> Option<String> {
     };
     let both = usage.iter().filter(|topic| topic.side == UsedSide::Both);
     let both = Vec::from_iter(both.filter_map(counts));
-    let list = some_of(&both);
+    let list = names(&both);
     (!both.is_empty()).then(|| format!("Both clusters were used since the failover: {list}."))
 }
 

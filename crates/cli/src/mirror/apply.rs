@@ -10,13 +10,14 @@ use tarn_mirror_model::words::count;
 use super::session::{Session, within};
 use crate::console::Console;
 use crate::error::CliError;
+use crate::options::Confirm;
 use crate::render;
 
 /// Create and alter mirrors, and add topics, as a YAML file describes them.
 ///
 /// Prints the differences and applies them. Configs that the file does not have are unset, except
-/// secrets. It never fails over, truncates or deletes, and adds only topics that the destination
-/// does not have.
+/// secrets. It asks before it ends the copy of an excluded topic. It never truncates or deletes,
+/// and adds only topics that the destination does not have.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tarn mirror apply mirrors.yaml --dry-run
@@ -37,9 +38,8 @@ pub(super) struct Apply {
     /// Return without waiting for the new topics to be mirrored.
     #[arg(long)]
     no_wait: bool,
-    /// Print the differences and change nothing.
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
 }
 
 pub(super) async fn run(
@@ -47,7 +47,7 @@ pub(super) async fn run(
     connect: impl Future<Output = Result<Session<'_>, CliError>>,
     console: &Console,
 ) -> Result<(), CliError> {
-    console.record(json!({"dryRun": it.dry_run}));
+    console.record(json!({"dryRun": it.confirm.dry_run}));
     let file = MirrorsFile::read(&it.file, &console.events())?;
     let session = connect.await?;
     let (admin, limit) = (&session.admin, session.step_limit());
@@ -68,12 +68,17 @@ pub(super) async fn run(
         }));
     }
     let text = render::apply::diff(&plan, console.layout);
-    if it.dry_run {
+    if it.confirm.dry_run {
         session.step(admin.validate_new_mirrors(&plan)).await?;
         console.dry_run(&plan, &text);
         return Ok(());
     }
-    console.report(&plan, &text);
+    let ends_copies = plan.mirrors.iter().any(|it| !it.ended_topics.is_empty());
+    if ends_copies && !console.approve(&it.confirm, &plan, &text)? {
+        return Ok(());
+    }
+    let is_shown = ends_copies && !it.confirm.yes;
+    console.report(&plan, if is_shown { "" } else { &text });
     for index in 0..plan.mirrors.len() {
         let apply = admin.apply_mirror(&mut plan.mirrors[index], (!it.no_wait).then_some(limit));
         // The wait has its own limit and a better message, so this one must not end it.

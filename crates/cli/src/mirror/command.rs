@@ -152,7 +152,7 @@ pub(super) enum Command {
   tarn mirror truncated export back payments > lost.jsonl")]
     #[command(subcommand)]
     Truncated(Truncated),
-    /// Delete a mirror whose topics have all failed over. The topics stay.
+    /// End the copy and delete the mirror. The topics stay, and the source does not change.
     #[command(after_help = "Examples:
   tarn mirror delete prod")]
     Delete(Delete),

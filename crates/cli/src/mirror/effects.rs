@@ -85,7 +85,7 @@ impl<'a> Change<'a> {
             Command::Failback(failback) => Change::default().with_source(&failback.target.mirror),
             Command::Undo(undo) => Change::default().with_source(&undo.target.mirror),
             Command::Delete(_) => {
-                unprotecting("Without the mirror, there is no failback or salvage")
+                unprotecting("Without the mirror, there is no failover, failback, salvage or undo")
             }
             Command::ReplaceBucket(_) => erasing("What only the previous bucket has is given up"),
             Command::Purge(_) => erasing("The archive may be the last copy of the removed records"),

@@ -8,7 +8,7 @@ use tarn_mirror_model::config::MirrorConfig;
 use tokio::time::timeout;
 
 use super::arguments::{Config, Configs, Create, Delete, Status};
-use super::session::Session;
+use super::session::{Session, within};
 use crate::console::Console;
 use crate::error::CliError;
 use crate::render::{self, Layout, or_dash, table};
@@ -95,7 +95,7 @@ impl Session<'_> {
             [set, it.unset.clone()].concat().join(", ")
         );
         if !excluded.is_empty() {
-            text += &console.topics("This fails over", "that are now excluded", &excluded);
+            text += &console.topics("This ends the copy of", "that are now excluded", &excluded);
         }
         if it.confirm.dry_run || !excluded.is_empty() {
             self.step(self.admin.alter_config(mirror, changes(), true))
@@ -236,7 +236,19 @@ impl Session<'_> {
         self.begin_change(mirror, it.confirm.dry_run);
         let plan = self.step(self.admin.plan_delete(mirror)).await?;
         let mut text = format!("Delete mirror {mirror} and its configs, including credentials.\n");
+        if !plan.ended_topics.is_empty() {
+            let place = "without changing the source";
+            text += &console.topics("End the copy of", place, &plan.ended_topics);
+        }
         text += &console.topics("Keep", "and their records", &plan.topics);
+        if !plan.only_on_tarn.is_empty() {
+            let (lead, place) = ("The source may lack records of", "that Tarn has");
+            text += &console.topics(lead, place, &plan.only_on_tarn);
+        }
+        if plan.has_archive {
+            text += "The archive gets no more restore points, and keeps the existing ones until \
+                     they expire.\n";
+        }
         if !plan.fenced.is_empty() {
             text += &console.topics("Leave", "fenced at the source", &plan.fenced);
         }
@@ -247,6 +259,10 @@ impl Session<'_> {
             );
         }
         if console.approve(&it.confirm, &plan, &text)? {
+            // The wait has its own limit and a better message, so this one must not end it.
+            let limit = self.step_limit();
+            let end_copy = self.admin.end_copy(mirror, limit);
+            within(Some(limit.saturating_mul(2)), end_copy).await?;
             self.step(self.admin.delete_mirror(mirror)).await?;
             console.report(&plan, &format!("Deleted mirror {mirror}\n"));
         }

@@ -4,6 +4,8 @@ use tarn_admin::apply::{ApplyPlan, ConfigDiff, Edit, MirrorDiff, SkipReason, Ski
 
 use tarn_admin::layout::Layout;
 
+const COPY_ENDS: &str = "its copy ends and becomes writable; the source does not change";
+
 /// Every change is shown, also in a summary.
 pub(crate) fn diff(plan: &ApplyPlan, layout: Layout) -> String {
     let mut text = String::from_iter(plan.mirrors.iter().map(|it| mirror(it, layout)));
@@ -21,6 +23,8 @@ fn mirror(it: &MirrorDiff, layout: Layout) -> String {
         (false, false) => "unchanged",
     };
     let topics = it.topics.iter().map(|it| format!("+ topic {it}"));
+    let ended = it.ended_topics.iter();
+    let topics = topics.chain(ended.map(|it| format!("- topic {it}: {COPY_ENDS}")));
     format!("Mirror {}: {verdict}\n", it.mirror)
         + &Layout::Full.lines("  ", it.configs.iter().map(config).chain(topics))
         + &layout.lines("  ! ", it.skipped.iter().map(skipped))
@@ -49,7 +53,7 @@ fn skipped(Skipped { reason, name }: &Skipped) -> String {
         SkipReason::LocalTopic => format!(
             "topic {name} is not mirrored: it exists on the destination. See tarn mirror add"
         ),
-        SkipReason::FailedOver => format!("topic {name} has failed over and is not added again"),
+        SkipReason::FailedOver => format!("topic {name} is writable and is not added again"),
         SkipReason::Paused => format!("topic {name} stays paused"),
         SkipReason::UnlistedTopic => format!("topic {name} is not in the file and stays mirrored"),
         SkipReason::UnlistedConfig => format!("{name} is not in the file and stays set"),

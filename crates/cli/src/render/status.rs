@@ -1,13 +1,20 @@
 //! The status of a mirror and the offsets of its consumer groups as text.
 
+mod screen;
+
+use std::cmp::Reverse;
+
 use indicatif::DecimalBytes;
 use tarn_admin::{
     Diagnosis, GroupOffset, GroupOffsets, Lag, MirrorGroups, MirrorState, MirrorStatus,
     StateCounts, Throughput, TopicStatus, span,
 };
+use tarn_mirror_model::lists::names;
 use tarn_mirror_model::words::count;
 
 use tarn_admin::layout::{Layout, number, or_dash, table};
+
+use self::screen::Screen;
 
 /// A lag that is unknown is never shown as a plain number.
 fn lag_records(lag: &Lag) -> String {
@@ -56,7 +63,7 @@ fn throughput(it: &Throughput) -> String {
     [rate, trend, limit].into_iter().flatten().collect()
 }
 
-pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
+fn totals(mirror: &MirrorStatus) -> String {
     let verdict = &mirror.verdict;
     let health = match mirror.problems.len() {
         0 if verdict.diagnosis == Diagnosis::NoQuorum => "no controller quorum".into(),
@@ -67,8 +74,7 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
         problems => count(problems, "problem"),
     };
     let mut text = format!(
-        "{}\nMirror {}: {health}\nSource:     {}\nTopics:     {}\nPartitions: {}\nLag:        {}\n",
-        mirror.verdict,
+        "Mirror {}: {health}\nSource:     {}\nTopics:     {}\nPartitions: {}\nLag:        {}\n",
         mirror.mirror,
         or_dash(&mirror.source_bootstrap),
         mirror.topics.len(),
@@ -78,32 +84,54 @@ pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
     if mirror.lag.records_at_least > 0 {
         text += &throughput(&mirror.throughput);
     }
+    text
+}
 
-    let notices = mirror
-        .notices
-        .iter()
-        .filter(|it| layout == Layout::Full || !it.is_routine());
-    let problems = match layout {
-        Layout::Full => &mirror.problem_details,
-        _ => &mirror.problems,
-    };
+/// One line for each cause: the first notice, and the subjects of the others.
+fn notices_by_cause(mirror: &MirrorStatus) -> Vec<String> {
+    let mut shown = Vec::from_iter(mirror.notices.iter().filter(|it| !it.is_routine()));
+    shown.sort_by_key(|it| (!it.notice.cause.rule().asks_for_action(), it.notice.cause));
+    let causes = shown.chunk_by(|a, b| a.notice.cause == b.notice.cause);
+    let lines = causes.map(|alike| match &alike[1..] {
+        [] => alike[0].to_string(),
+        others => {
+            let others = names(others.iter().map(|it| it.notice.item.as_str()));
+            format!("{} (also {others})", alike[0])
+        }
+    });
+    lines.collect()
+}
+
+pub(crate) fn status(mirror: &MirrorStatus, layout: Layout) -> String {
+    if layout == Layout::Summary {
+        let screen = Screen {
+            verdict: &mirror.verdict,
+            totals: totals(mirror),
+            problems: mirror.problems.clone(),
+            remedies: mirror.remedies.iter().map(ToString::to_string).collect(),
+            notices: notices_by_cause(mirror),
+            table: topics(mirror),
+        };
+        return screen.render();
+    }
+    let mut text = format!("{}\n{}", mirror.verdict, totals(mirror));
     for (title, lines) in [
-        ("Problems", layout.lines("  ", problems)),
+        ("Problems", layout.lines("  ", &mirror.problem_details)),
         ("Remedies", layout.lines("  ", &mirror.remedies)),
-        ("Notices", layout.lines("  ", notices)),
+        ("Notices", layout.lines("  ", &mirror.notices)),
     ] {
         if !lines.is_empty() {
             text += &format!("\n{title}:\n{lines}");
         }
     }
-    match layout {
-        _ if mirror.topics.is_empty() => text,
-        Layout::Full => format!("{text}\n{}", partitions(mirror)),
-        _ => format!("{text}\n{}", topics(mirror, layout)),
+    match mirror.topics.is_empty() {
+        true => text,
+        false => format!("{text}\n{}", partitions(mirror)),
     }
 }
 
-fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
+/// The table of all topics, the most urgent first.
+fn topics(mirror: &MirrorStatus) -> String {
     let urgency = |it: &&TopicStatus| {
         let has = |state| it.states.0.contains_key(&state);
         let mut states = it.states.0.keys();
@@ -116,7 +144,9 @@ fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
         )
     };
     let heads = ["TOPIC", "PARTITIONS", "STATE", "LAG", "LAG-TIME"];
-    layout.table(heads, &mirror.topics, urgency, |it| {
+    let mut topics = Vec::from_iter(&mirror.topics);
+    topics.sort_by_key(|it| Reverse(urgency(it)));
+    let rows = topics.into_iter().map(|it| {
         let state = match Vec::from_iter(it.states.0.keys())[..] {
             [only] => only.to_string(),
             _ => states(&it.states),
@@ -129,7 +159,8 @@ fn topics(mirror: &MirrorStatus, layout: Layout) -> String {
             lag_records(&it.lag),
             lag_time(&it.lag),
         ]
-    })
+    });
+    table(heads, rows)
 }
 
 fn partitions(mirror: &MirrorStatus) -> String {
@@ -308,7 +339,7 @@ mod tests {
             ["Partitions: 499 MIRRORING, 1 FAILED", "Lag:        unknown"]
         );
         assert_eq!(lines[11], "  t499-0: FAILED: boom");
-        assert!(lines[17].starts_with("t499") && lines.len() <= 28, "{text}");
+        assert!(lines[17].starts_with("t499") && lines.len() <= 24, "{text}");
         assert!(render(&rows, Layout::Full).lines().count() > 500);
     }
 }

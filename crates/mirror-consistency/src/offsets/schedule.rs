@@ -182,6 +182,7 @@ pub(crate) async fn run(
             }
             groups.types.lock().extend(&summary.types);
             told.tell(round, summary);
+            groups.late_commits.update(round).await;
             if told.failures > 0 {
                 pause = pause.min(PAUSE_MIN * 2_u32.saturating_pow(told.failures));
             }
@@ -190,6 +191,7 @@ pub(crate) async fn run(
             groups.written_between_rounds.store(0, Ordering::Relaxed);
             groups.types.lock().clear();
             groups.are_hidden.store(false, Ordering::Relaxed);
+            groups.late_commits.clear();
             task.report(None::<&str>);
         }
         let due = async {

@@ -27,11 +27,6 @@ pub enum Change {
 }
 
 impl Change {
-    /// How the audit report shows it, if it does.
-    pub fn act(self) -> Option<Act> {
-        (self == Change::Remove).then_some(Act::FailOver)
-    }
-
     /// As the operator types it.
     pub fn verb(self) -> &'static str {
         match self {
@@ -93,6 +88,11 @@ impl ChangeTopics {
             is_plain: false,
             origin: Move::Failover,
         }
+    }
+
+    /// How the audit report shows it, if it does.
+    pub fn act(&self) -> Option<Act> {
+        (self.change == Change::Remove && self.origin != Move::Automatic).then_some(Act::FailOver)
     }
 }
 

@@ -29,7 +29,8 @@ pub enum Move {
     Failover,
     /// The commit of a switchover.
     Switchover,
-    /// The broker stopped topics that were excluded, or deleted at the source.
+    /// The copy of topics has ended, because they were excluded or deleted at the source, or
+    /// because their mirror is being deleted.
     Automatic,
     /// The last topic has returned.
     Failback,
@@ -63,6 +64,15 @@ pub fn switched_topics(image: &Image, mirror: &str) -> Option<BTreeSet<Str>> {
         .members_of(mirror)
         .filter(|(_, member)| member.stopped && member.change_offset > offset);
     Some(switched.map(|(topic, _)| topic.clone()).collect())
+}
+
+/// Whether the latest move was a switchover. An exclusion replaces the stored move, so it counts
+/// too.
+pub fn is_switched_over(image: &Image, mirror: &str) -> bool {
+    match latest_move(image, mirror) {
+        Some(AUTOMATIC) => failed_over(image, mirror).any(|it| omissions::is_excluded(image, it)),
+        latest => latest.is_some_and(|latest| latest.starts_with(SWITCHOVER)),
+    }
 }
 
 /// Whether an operator has failed over all topics of the mirror, and none is mirrored again. The

@@ -22,7 +22,7 @@ use tarn_wire::Str;
 
 use super::ask::{PREFLIGHT_MS_MAX, within};
 use super::{MirrorStatus, Refresher, Running};
-use crate::commands::fence::{Fence, denial_records, stored_denial};
+use crate::commands::fence::{Fence, denial_records, is_left_over, stored_denial};
 use crate::durable::STORE_PROMOTION;
 use crate::error::MirrorError;
 use crate::history::{Event, EventKind};
@@ -294,11 +294,12 @@ fn notice(
     let denial = known_denial(status, stored_denial(image, mirror, topic), topic, state);
     let is_failing_back = FailbackState::of(image, mirror, topic).phase != FailbackPhase::NotBegun;
     let (cause, text) = match (state, denial) {
-        (Fence::Kept, Some(Denial::Own)) => {
+        (Fence::Kept, Some(Denial::Own)) if is_left_over(image, mirror, topic) => {
             let unfence = Command::mirror(Subcommand::Unfence, mirror).on_topics([topic.as_str()]);
             let text = format!("{FENCED}; to lift the fence: {unfence}");
             (Cause::Fence, text)
         }
+        (Fence::Kept, Some(Denial::Own)) => (Cause::Fence, FENCED.to_owned()),
         (Fence::Kept, Some(Denial::Foreign)) => {
             let text = "the source denies all writes with an ACL that this mirror cannot prove to \
                         be its own, so tarn mirror unfence leaves that ACL in place";

@@ -10,6 +10,7 @@ fn row(cause: Cause) -> String {
     let rule = cause.rule();
     let status = match rule.attention {
         Attention::Problem => Some("unhealthy".to_owned()),
+        Attention::Action => Some("asks for an action".to_owned()),
         Attention::Fact => None,
         Attention::Routine => Some("shown with `--full`".to_owned()),
     };

@@ -13,8 +13,10 @@ const CORRECT: &str = "Correct what the text names.";
 pub enum Attention {
     /// It describes normal operation, and is shown only on request.
     Routine,
-    /// It is shown, and the mirror is still healthy.
+    /// It is shown, and asks for nothing now.
     Fact,
+    /// The mirror is still healthy, but the operator must act or decide.
+    Action,
     /// The mirror is not healthy.
     Problem,
 }
@@ -82,6 +84,11 @@ pub struct Rule {
 }
 
 impl Rule {
+    /// Whether a verdict must not say that no action is needed.
+    pub fn asks_for_action(&self) -> bool {
+        matches!(self.attention, Attention::Action | Attention::Problem)
+    }
+
     /// The problem that the readiness check reports.
     pub fn problem(&self) -> Option<Problem<'static>> {
         let (item, status) = self.check?;
@@ -178,7 +185,7 @@ causes! {
         remedy: Remedy::ConfigureSource,
     }
     SourceUnavailable = "source-unavailable" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Source, CheckStatus::Warn)),
         summary: "The source responds, but cannot serve some partitions",
         advice: "Restore its brokers. If they are lost, fail over.",
@@ -451,7 +458,7 @@ causes! {
     }
     LessDurable = "less-durable" {
         kind: "durability",
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Replication, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         summary: "Topics with fewer replicas than at the source:",
@@ -467,8 +474,9 @@ causes! {
         check: Some((Item::Fences, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         summary: "Fences that a failover or a promote has left at the source:",
-        advice: "Run tarn mirror unfence when the producers have moved.",
-        remedy: Remedy::Unfence,
+        advice: "Keep the fence while the applications run on this cluster. Lift it only just \
+                 before they return to the source.",
+        remedy: Remedy::Decide,
     }
     FencePending = "fence-pending" {
         attention: Attention::Fact,
@@ -479,7 +487,7 @@ causes! {
         remedy: Remedy::Decide,
     }
     FenceImpossible = "fence-impossible" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Fences, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         summary: "Topics that a failover could not fence at the source:",
@@ -487,7 +495,7 @@ causes! {
         remedy: Remedy::StopProducers,
     }
     FenceVanished = "fence-vanished" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Fences, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         summary: "Fences whose ACL was deleted at the source:",
@@ -505,7 +513,7 @@ causes! {
         remedy: Remedy::Decide,
     }
     PreparedTransaction = "prepared-transaction" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         visibility: Visibility::Topic,
         summary: "Partitions with a transaction that the failover has left open:",
         advice: "Restore the job before its transaction.timeout.ms has passed.",
@@ -513,7 +521,7 @@ causes! {
     }
     FailbackUnfinished = "failback-unfinished" {
         kind: "failback",
-        attention: Attention::Fact,
+        attention: Attention::Action,
         visibility: Visibility::Topic,
         summary: "Topics whose failback has not finished:",
         advice: "The verdict of tarn mirror status says what continuing it does.",
@@ -521,14 +529,14 @@ causes! {
     }
     FailbackVerified = "failback-verified" {
         kind: "failback",
-        attention: Attention::Fact,
+        attention: Attention::Action,
         visibility: Visibility::Topic,
         summary: "Topics that are back on Kafka, and not mirrored yet:",
         advice: "The verdict of tarn mirror status names the command that mirrors them again.",
         remedy: Remedy::Decide,
     }
     NewTopic = "new-topic" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         is_in_scripts: false,
         check: Some((Item::Topics, CheckStatus::Warn)),
         visibility: Visibility::Topic,
@@ -546,7 +554,7 @@ causes! {
         remedy: Remedy::Decide,
     }
     Salvaged = "salvaged" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         is_in_scripts: false,
         summary: "Brokers with salvaged records that have not been exported:",
         advice: "Save them with tarn mirror truncated export --salvaged. If nobody needs them, \
@@ -554,11 +562,20 @@ causes! {
         remedy: Remedy::Decide,
     }
     LateRecords = "late-records" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         is_in_scripts: false,
         summary: "Brokers with records that a failback has truncated, and that Kafka may lack:",
         advice: "Save them with tarn mirror truncated export. If nobody needs them, discard them \
                  with tarn mirror truncated delete --id.",
+        remedy: Remedy::Decide,
+    }
+    LateCommit = "late-commit" {
+        attention: Attention::Action,
+        is_in_scripts: false,
+        visibility: Visibility::Topic,
+        summary: "Topics in which a group has advanced on this cluster since their failback:",
+        advice: "Stop its consumers, and move it on the source with tarn group reset. If it reads \
+                 the standby on purpose, add it to mirror.groups.exclude.",
         remedy: Remedy::Decide,
     }
     UndoUnfinished = "undo-unfinished" {
@@ -574,7 +591,7 @@ causes! {
         remedy: Remedy::Undo,
     }
     PausedCompaction = "paused-compaction" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         visibility: Visibility::Topic,
         summary: "Topics whose compaction an undo has paused:",
         advice: "Compaction resumes when the undo is finished or abandoned. tarn mirror undo \
@@ -582,7 +599,7 @@ causes! {
         remedy: Remedy::Decide,
     }
     UndoCopy = "undo-copy" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         visibility: Visibility::Topic,
         summary: "Topics whose abandoned undo has kept its staging topic:",
         advice: "tarn mirror undo --force --dry-run shows what continuing it appends. If nobody \
@@ -614,7 +631,7 @@ causes! {
         remedy: Remedy::Decide,
     }
     Compacted = "compacted" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Configs, CheckStatus::Warn)),
         visibility: Visibility::Topic,
         summary: "Logs whose cleanup.policy has gained compact:",
@@ -640,7 +657,7 @@ causes! {
         remedy: Remedy::ResolveError,
     }
     DelayedExpiry = "delayed-expiry" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         is_in_scripts: false,
         summary: "Brokers that keep expired restore points, because the clock has jumped ahead:",
         advice: "If the clock is wrong, correct it before the grace period ends.",
@@ -657,7 +674,7 @@ causes! {
         summary: "A standby listener is open",
     }
     ListenerOpenEarly = "listener-open-early" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Clients, CheckStatus::Warn)),
         summary: "Standby listeners that are open while topics are read-only:",
         advice: "Fail those topics over, or complete the failback and set the mode to auto.",
@@ -671,7 +688,7 @@ causes! {
         remedy: Remedy::ConfigureBrokers,
     }
     RejectedRequests = "rejected-requests" {
-        attention: Attention::Fact,
+        attention: Attention::Action,
         check: Some((Item::Clients, CheckStatus::Pass)),
         summary: "A broker rejected requests because of their version in the last hour",
         advice: "Upgrade those clients. The broker's log has their addresses.",
@@ -730,7 +747,7 @@ mod tests {
             if rule.failover.is_some() {
                 assert_ne!(rule.promote, Promote::Proceeds, "{cause:?}");
             }
-            if rule.attention == Attention::Problem {
+            if rule.asks_for_action() {
                 assert!(!rule.advice.is_empty(), "{cause:?}");
             }
             assert_eq!(

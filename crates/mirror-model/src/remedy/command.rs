@@ -92,7 +92,6 @@ impl Command {
             Remedy::AddTopic => mirror(Subcommand::Add).topic(scope.topic?),
             Remedy::Resume => mirror(Subcommand::Resume).topic(scope.topic?),
             Remedy::Verify => mirror(Subcommand::Verify).topic(scope.topic?),
-            Remedy::Unfence => mirror(Subcommand::Unfence).topic(scope.topic?),
             Remedy::Undo => mirror(Subcommand::Undo).topic(scope.topic?),
             Remedy::SyncAcls => config("mirror.acl.sync.enable", "true"),
             Remedy::TrackTransactions => config("mirror.transactions.tracking.enable", "true"),

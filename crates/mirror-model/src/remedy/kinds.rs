@@ -95,7 +95,6 @@ remedies! {
         AddTopic = destination("add-topics", "Mirror the topics");
         Resume = destination("resume", "Resume mirroring");
         Verify = destination("verify", "Compare the clusters");
-        Unfence = destination("unfence", "Lift the fence once all producers have moved");
         Undo = destination("undo", "Preview an undo (a secured source needs --to-command-config)");
         SyncAcls = destination("sync-acls", "Enable the ACL sync");
         TrackTransactions = destination("track-transactions", "Track transactions");

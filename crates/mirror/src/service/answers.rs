@@ -6,7 +6,7 @@ use tarn_client::text_cut;
 use tarn_metadata::failback::{FailbackPhase, FailbackState};
 use tarn_metadata::{DesiredState, Image, Membership};
 use tarn_mirror_control::access::need;
-use tarn_mirror_control::commands::{new_topics, omissions};
+use tarn_mirror_control::commands::{new_topics, omissions, standby};
 use tarn_mirror_control::describe::{self, DescribedPartition, DescribedTopic};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::store::table::{Entry, StateKey};
@@ -163,6 +163,7 @@ impl MirrorService {
         }
         let former = self.refresher.former_bootstrap(image, name);
         mirror.former_bootstrap_servers = former.unwrap_or_default().into();
+        mirror.is_switched_over = standby::is_switched_over(image, name);
         let members = image.members_of(name);
         let failed_over = members.filter(|(_, member)| member.desired == DesiredState::Stopped);
         let mut topics = Vec::from_iter(failed_over.map(|(topic, _)| topic));

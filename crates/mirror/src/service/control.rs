@@ -140,7 +140,7 @@ impl MirrorService {
                 let name = request.mirror.clone();
                 request.resume_always = revision == ProtocolRevision::July2026;
                 let verb = (!request.validate_only).then_some(request.change.verb());
-                let command = command.doing(request.change.act());
+                let command = command.doing(request.act());
                 let result = self.change(rights, request).await;
                 command.of_topics(&name, verb, &result);
                 topics_reply(key, revision, &name, result)

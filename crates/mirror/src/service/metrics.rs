@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tarn_metadata::failback::FailbackState;
 use tarn_metadata::{DesiredState, Image};
-use tarn_mirror_control::commands::{fence, undo};
+use tarn_mirror_control::commands::{fence, omissions, undo};
 use tarn_mirror_control::lifecycle::PartitionStatus;
 use tarn_mirror_control::replicas::led_by;
 use tarn_mirror_model::counters::{FetchCounters, RefreshCounters};
@@ -211,6 +211,9 @@ impl MirrorService {
         let statuses = self.life.statuses(&mirror).into_iter();
         let statuses: HashMap<_, _> = statuses.map(|s| (s.partition.key(), s)).collect();
         for (name, member) in image.members_of(&mirror) {
+            if member.stopped && omissions::is_excluded(image, name) {
+                continue;
+            }
             let is_copied = member.desired == DesiredState::Mirroring;
             let Some(topic) = image.topic_by_id(&member.topic_id) else {
                 metrics.missing_topics += usize::from(is_copied);

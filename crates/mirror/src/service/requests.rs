@@ -4,6 +4,7 @@
 //! what is done with the proof.
 
 use bytes::Bytes;
+use tarn_mirror_control::commands::standby::Move;
 use tarn_mirror_control::commands::{AddTopic, AddTopics, Change, ChangeTopics};
 use tarn_mirror_control::error::MirrorError;
 use tarn_mirror_control::revision::RevisionSetting;
@@ -397,12 +398,13 @@ fn july_start(r: m::StartMirrorTopicsRequest) -> MirrorRequest {
 }
 
 macro_rules! april_change {
-    ($name:ident, $message:ident, $change:expr $(, $gap:ident, $is_plain:ident)?) => {
+    ($name:ident, $message:ident, $change:expr $(, $gap:ident, $is_plain:ident, $ends_copy:ident)?) => {
         fn $name(r: m::$message) -> MirrorRequest {
             MirrorRequest::Change(ChangeTopics {
                 $(
                     $gap: Some(r.$gap).filter(|gap| *gap != -1),
-                    $is_plain: r.$is_plain,
+                    $is_plain: r.$is_plain || r.$ends_copy,
+                    origin: if r.$ends_copy { Move::Automatic } else { Move::Failover },
                 )?
                 topics: r
                     .topics
@@ -423,7 +425,8 @@ april_change!(
     RemoveTopicsFromMirrorRequest,
     Change::Remove,
     offset_gap,
-    is_plain
+    is_plain,
+    ends_copy
 );
 april_change!(april_pause, PauseMirrorTopicsRequest, Change::Pause);
 april_change!(april_resume, ResumeMirrorTopicsRequest, Change::Resume);

@@ -13,7 +13,7 @@ use super::scrape::{Metric, Scrape, Value, counter, gauge, histogram, labels, se
 #[rustfmt::skip]
 const STATES: &[Metric<usize>] = &[
     gauge("tarn_mirror_partitions", |count| (*count).into(),
-        "Number of mirror partitions in each state."),
+        "Number of mirror partitions in each state, without those of excluded topics."),
 ];
 
 #[rustfmt::skip]

@@ -81,3 +81,5 @@ fields
       RejectedOptions int16 0+ tag=23
 # From format level 8: 0 not done, 1 done, 2 reverted.
       Cutover int8 0+ tag=24
+# The latest move of topics to this cluster was a switchover, and not a failover.
+    IsSwitchedOver bool 0+ tag=105

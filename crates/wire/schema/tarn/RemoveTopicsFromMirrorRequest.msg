@@ -14,3 +14,5 @@ fields
   OffsetGap int32 0+ tag=104 default=-1
 # The copies end where they are, whatever mirror.failover.consistent says.
   IsPlain bool 0+ tag=105
+# The mirror is about to be deleted. No application moves, so no standby listener opens.
+  EndsCopy bool 0+ tag=106

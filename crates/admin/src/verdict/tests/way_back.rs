@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tarn_metadata::failback::FailbackPhase;
-
 use super::*;
-use crate::failback_marks::{FailbackProgress, REPLACES_LOGS, Rejection};
+use crate::failback_marks::{REPLACES_LOGS, Rejection};
 
 /// The verdict on a mirror whose topics have all failed over, and have one partition each.
-fn after_failover(
+pub(super) fn after_failover(
     partitions: &[(&str, MirrorLossPartition)],
     causes: &[(&str, Cause)],
     change: impl FnOnce(&mut Facts<'_>),
@@ -29,12 +27,15 @@ fn after_failover(
 }
 
 /// The advised command without `tarn mirror`, or an empty text.
-fn command(verdict: &MirrorVerdict) -> &str {
+pub(super) fn command(verdict: &MirrorVerdict) -> &str {
     let action = verdict.action.as_ref();
     action.map_or("", |action| &action.command["tarn mirror ".len()..])
 }
 
-fn with_source(state: SourceState, partition: MirrorLossPartition) -> MirrorLossPartition {
+pub(super) fn with_source(
+    state: SourceState,
+    partition: MirrorLossPartition,
+) -> MirrorLossPartition {
     MirrorLossPartition {
         source_state: state as i8,
         source_growth: -1,
@@ -42,7 +43,7 @@ fn with_source(state: SourceState, partition: MirrorLossPartition) -> MirrorLoss
     }
 }
 
-fn set_progress(facts: &mut Facts<'_>, progress: FailbackProgress) {
+pub(super) fn set_progress(facts: &mut Facts<'_>, progress: FailbackProgress) {
     facts.memory.progress.insert("a".into(), progress);
 }
 
@@ -253,15 +254,28 @@ fn a_salvage_that_a_fenced_source_outgrows_comes_with_the_producers_to_stop() {
 #[test]
 fn a_source_that_is_tarn_gets_a_reverse_mirror() {
     for (state, words) in [
-        (SourceState::Tarn, "tarn mirror add back a"),
+        (
+            SourceState::Tarn,
+            "create back --source here:9092; tarn mirror add back a",
+        ),
         (SourceState::MirrorsBack, "promote the topics there"),
     ] {
         let topics = [("a", with_source(state, used(3, [0, 4])))];
-        let verdict = after_failover(&topics, &[("a", Cause::Fence)], |_| {});
+        let verdict = after_failover(&topics, &[("a", Cause::Fence)], |facts| {
+            facts.own_address = "here:9092".into();
+        });
         assert_eq!(verdict.diagnosis, Diagnosis::ReverseMirror);
         assert_eq!(verdict.action, None);
         assert!(verdict.advice.contains(words), "{verdict}");
+        assert!(!verdict.next_steps.concat().contains("Kafka is back"));
+        assert!(!verdict.next_steps.concat().contains("return to Kafka"));
     }
+    let unused = MirrorLossPartition {
+        source_state: SourceState::Tarn as i8,
+        ..used(0, [0, 0])
+    };
+    let verdict = after_failover(&[("a", unused)], &[], |_| {});
+    assert_eq!(command(&verdict), "add m a", "{verdict}");
 }
 
 #[test]
@@ -283,33 +297,14 @@ fn the_failback_itself_is_advised_only_without_a_known_obstacle() {
             with_source(SourceState::LacksTopic, used(3, [0, 4])),
             " --dry-run",
         ),
-        (gap(1_000), " --keep-offsets"),
-        (
-            gap(12_000_000),
-            " --keep-offsets --max-padding 22000000 --dry-run",
-        ),
+        // The plan asks whether to keep the offsets.
+        (gap(1_000), ""),
     ] {
         let verdict = after_failover(&[("a", partition)], &[], |facts| {
             facts.memory.salvaged.insert("a".into());
         });
         assert_eq!(command(&verdict), format!("failback m --all{options}"));
     }
-}
-
-#[test]
-fn offsets_are_not_kept_once_a_released_run_has_copied_records() {
-    let partition = MirrorLossPartition {
-        offset_gap: 1_000,
-        ..with_source(SourceState::NotPolled, used(0, [0, 4]))
-    };
-    let copying = FailbackProgress {
-        phase: FailbackPhase::Copying,
-        ..FailbackProgress::default()
-    };
-    let verdict = after_failover(&[("a", partition)], &[], |facts| {
-        set_progress(facts, copying);
-    });
-    assert_eq!(command(&verdict), "failback m --all");
 }
 
 #[test]
@@ -358,13 +353,13 @@ fn no_failback_is_advised_for_a_topic_whose_log_an_earlier_release_replaces() {
 
 #[test]
 fn a_command_that_its_plan_has_rejected_is_not_advised_again() {
-    use StoredOption::{CopyAcls, ResumeMirroring};
+    use StoredOption::CopyAcls;
     #[rustfmt::skip]
     let cases = [
         (None, 0, " --dry-run"),
         (None, CopyAcls as i16, ""),
         (Some(Cause::FailbackUnfinished), 0, " --dry-run"),
-        (Some(Cause::FailbackVerified), ResumeMirroring as i16, " --resume-mirroring --dry-run"),
+        (Some(Cause::FailbackVerified), 0, " --dry-run"),
     ];
     for (cause, options, expected) in cases {
         let causes = Vec::from_iter(cause.map(|cause| ("a", cause)));
@@ -385,15 +380,13 @@ fn a_command_that_its_plan_has_rejected_is_not_advised_again() {
     }
 }
 
-/// The checkpoint of a table with 2 differing keys. Its copy ends at offset 50 on Kafka.
 fn checkpoint_at(next_offset: i64) -> Offsets {
     let stored = serde_json::json!({
         "failedOverAtMs": TIME_MS,
         "next": {"offset": next_offset, "epoch": 0},
         "kafkaNext": 50,
         "kafkaOnly": {"records": 0, "from": 0, "to": 0},
-        "returnedAt": 50,
-        "differingKeys": 2,
+
     });
     checkpoints(&[("a", stored.to_string().as_str())])
 }
@@ -414,7 +407,7 @@ fn the_applications_keep_running_until_the_copy_has_caught_up() {
         let progress = FailbackProgress {
             phase,
             is_caught_up,
-            rejection: None,
+            ..FailbackProgress::default()
         };
         let verdict = after_failover(&topics, &unfinished, |facts| {
             set_progress(facts, progress);
@@ -426,126 +419,6 @@ fn the_applications_keep_running_until_the_copy_has_caught_up() {
         }
         assert!(verdict.advice.contains(detail), "{verdict}");
         assert_eq!(command(&verdict), "failback m --all");
-    }
-}
-
-#[test]
-fn a_table_that_applications_have_written_on_kafka_is_no_longer_a_choice() {
-    let verified = [("a", Cause::FailbackVerified)];
-    for (current_source_end, expected) in [
-        (-1, Diagnosis::TablesDiffer),
-        (50, Diagnosis::TablesDiffer),
-        (51, Diagnosis::FailedBack),
-    ] {
-        let partition = MirrorLossPartition {
-            current_source_end,
-            ..with_source(SourceState::NotPolled, used(3, [0, 4]))
-        };
-        let verdict = after_failover(&[("a", partition)], &verified, |facts| {
-            let stored = marks(&[], &[Difference::Tables]);
-            facts.memory.failbacks.insert("a".into(), stored);
-            facts.add_checkpoints(&checkpoint_at(100));
-        });
-        assert_eq!(verdict.diagnosis, expected);
-        let is_offered = verdict.advice.contains("--reconcile-tables");
-        assert_eq!(is_offered, expected == Diagnosis::TablesDiffer);
-    }
-}
-
-#[test]
-fn the_applications_start_on_kafka_only_while_it_has_everything_that_tarn_has_accepted() {
-    const AGAIN: &str = "failback m --all";
-    const RESUME: &str = "failback m --all --resume-mirroring";
-    const START: &str = "Start the applications";
-    const LACKS: &str = "Kafka lacks 2 offsets";
-    let verified = [("a", Cause::FailbackVerified)];
-    let resuming = [StoredOption::ResumeMirroring];
-    // The ends on Tarn and on Kafka, the options of the latest run, and the advice.
-    for (on_tarn, on_kafka, options, expected, words) in [
-        (Some(100), 50, &[][..], RESUME, START),
-        (Some(102), 50, &[], AGAIN, LACKS),
-        (Some(102), -1, &[], AGAIN, LACKS),
-        (Some(102), 51, &[], RESUME, LACKS),
-        (Some(102), 50, &resuming, RESUME, LACKS),
-        (None, 50, &[], RESUME, "It is unknown whether"),
-    ] {
-        let partition = MirrorLossPartition {
-            current_source_end: on_kafka,
-            ..with_source(SourceState::NotPolled, used(0, [0, 4]))
-        };
-        let verdict = after_failover(&[("a", partition)], &verified, |facts| {
-            let stored = marks(options, &[]);
-            facts.memory.failbacks.insert("a".into(), stored);
-            facts.add_checkpoints(&checkpoint_at(100));
-            let ends = on_tarn.map(|end| (("a".into(), 0), end));
-            facts.local_ends.extend(ends);
-        });
-        assert_eq!(command(&verdict), expected, "{verdict}");
-        assert!(verdict.advice.contains(words), "{verdict}");
-        assert_eq!(verdict.advice.contains(START), words == START, "{verdict}");
-    }
-}
-
-#[test]
-fn a_new_topic_is_copied_before_the_applications_start_on_kafka_and_is_not_forgotten() {
-    const ALONE: &str = "failback m dlq --copy-new-topics";
-    let topics = [("a", used(0, [0, 4]))];
-    let new_topic = ("dlq", Cause::NewTopic);
-    let first = after_failover(&topics, &[new_topic], |_| {});
-    assert_eq!(command(&first), "failback m --all");
-
-    let causes = [new_topic, ("a", Cause::FailbackUnfinished)];
-    let repeated = after_failover(&topics, &causes, |facts| {
-        let stored = marks(&[StoredOption::CopyNewTopics], &[]);
-        facts.memory.failbacks.insert("a".into(), stored);
-        facts.add_checkpoints(&Offsets::new());
-    });
-    assert_eq!(command(&repeated), "failback m --all");
-
-    let causes = [new_topic, ("a", Cause::FailbackVerified)];
-    for differences in [&[][..], &[Difference::Tables], &[Difference::TopicIds]] {
-        let second = after_failover(&topics, &causes, |facts| {
-            let stored = marks(&[], differences);
-            facts.memory.failbacks.insert("a".into(), stored);
-        });
-        assert_eq!(command(&second), ALONE);
-        assert!(!second.advice.contains("Start the applications"));
-    }
-
-    let rows = [row("a", MirrorState::Mirroring)];
-    let notices = [notice_of("dlq", Cause::NewTopic)];
-    let resumed = MirrorVerdict::new("m", &rows, &notices, "dr:9092");
-    assert_eq!(resumed.diagnosis, Diagnosis::NewTopics);
-    assert_eq!(command(&resumed), ALONE);
-}
-
-#[test]
-fn a_new_topic_whose_copy_is_rejected_holds_up_no_other_topic() {
-    let rows = [row("a", MirrorState::Stopped)];
-    let mut notices = Vec::from(["x", "y"].map(|topic| notice_of(topic, Cause::NewTopic)));
-    notices.push(notice_of("a", Cause::FailbackVerified));
-    notices[2].notice.since_ms = Some(10);
-    // When the copies of x and y were rejected, and the step.
-    for (times_ms, expected) in [
-        ([None, None], "x y --copy-new-topics"),
-        ([Some(5), Some(5)], "x y --copy-new-topics"),
-        ([Some(20), None], "y --copy-new-topics"),
-        ([Some(20), Some(20)], "x --copy-new-topics"),
-        ([Some(30), Some(20)], "y --copy-new-topics"),
-        ([Some(30), Some(40)], "--all --resume-mirroring"),
-    ] {
-        let mut facts = Facts::new("m", &rows, &notices);
-        for (topic, at_ms) in ["x", "y"].into_iter().zip(times_ms) {
-            let options = StoredOption::CopyNewTopics as i16;
-            let progress = FailbackProgress {
-                rejection: at_ms.map(|at_ms| Rejection { at_ms, options }),
-                ..FailbackProgress::default()
-            };
-            facts.memory.progress.insert(topic.into(), progress);
-        }
-        let verdict = verdict_of(&facts);
-        assert_eq!(command(&verdict), format!("failback m {expected}"));
-        assert!(verdict.advice.contains(": x, y."), "{verdict}");
     }
 }
 
@@ -654,9 +527,8 @@ fn each_risk_of_a_failback_has_a_line_above_its_command() {
     let expected = [
         "Both clusters were used",
         "is then on Kafka twice",
-        "It cannot be added later",
         "can remove records that only Kafka has",
-        "tarn mirror failback m --all --keep-offsets --dry-run",
+        "tarn mirror failback m --all --dry-run",
     ];
     assert_eq!(verdict.advice_lines().len(), expected.len(), "{verdict:?}");
     for (line, words) in verdict.advice_lines().iter().zip(expected) {
