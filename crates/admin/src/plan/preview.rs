@@ -55,8 +55,12 @@ impl Admin {
         report
     }
 
-    /// Whether an add would still truncate only what its preview has shown.
+    /// Whether a failover still has the warnings of its preview, and an add would still truncate
+    /// only what its preview has shown.
     pub async fn is_preview_current(&self, plan: &ChangePlan) -> Result<bool, AdminError> {
+        if plan.change.action == Action::Failover {
+            return Ok(self.has_same_warnings(plan).await);
+        }
         let Some(previewed) = &plan.expected.truncation else {
             return Ok(true);
         };
@@ -64,6 +68,19 @@ impl Admin {
         let now = self.preview_truncation(mirror, topics).await?;
         now.outcome()?;
         Ok(now.records() == 0 || now == *previewed)
+    }
+
+    /// It does not wait for the source, and a broker that hangs does not stop the failover.
+    async fn has_same_warnings(&self, plan: &ChangePlan) -> bool {
+        let (mirror, expected) = (plan.change.mirror.as_str(), &plan.expected);
+        let describe = tokio::time::timeout(FAILOVER_DESCRIBE_LIMIT, self.describe(Some(mirror)));
+        let Ok(Ok(description)) = describe.await else {
+            return true;
+        };
+        let is_same = |verdict| expected.warnings_of(Some(&verdict)) == expected.warnings;
+        // The preview had the complete verdict, which takes longer.
+        is_same(self.quick_verdict(mirror, &description))
+            || is_same(self.verdict_of(mirror, &description, None).await)
     }
 
     async fn preview_plain(&self, change: &TopicChange, report: &mut ChangeReport) {

@@ -17,6 +17,9 @@ use crate::terminal::Interrupts;
 /// Covers the requests around a change, such as those for the loss report.
 const LOSS_REPORT_TIME: std::time::Duration = std::time::Duration::from_secs(5);
 
+const PLAN_HAS_CHANGED: &str =
+    "The warnings changed while you confirmed, so nothing has failed over. This is the new plan.";
+
 fn change(target: &Target, action: Action) -> Result<TopicChange, CliError> {
     Ok(TopicChange::new(&target.mirror, action, target.topics()?))
 }
@@ -201,6 +204,10 @@ impl Session<'_> {
         previewed?;
         let text = render::failover::preview(&plan, self.console.layout);
         if self.console.approve(&it.confirm, expected, &text)? {
+            if !self.admin.is_preview_current(&plan).await? {
+                eprintln!("{PLAN_HAS_CHANGED}");
+                return Box::pin(self.failover(it)).await;
+            }
             plan.approve();
             return self.run(&plan, it.no_wait).await;
         }
