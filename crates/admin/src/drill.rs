@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
+use tarn_client::MetadataTopics;
+use tarn_metadata::check_topic_name;
 use tarn_mirror_model::drill::DrillAction;
 use tarn_mirror_model::notice::Cause;
 use tarn_wire::messages::DrillMirrorTopicsRequest;
@@ -179,9 +181,30 @@ impl Drill<'_> {
             return reject("These topics have failed over already".into());
         }
         let named = BTreeSet::from_iter(topics.entries());
-        match removed.iter().find(|row| named.contains(&row.topic)) {
-            Some(row) => reject(format!("Topic {} has failed over already", row.topic)),
-            None => Ok(rows.into_iter().map(|row| row.topic).collect()),
+        if let Some(row) = removed.iter().find(|row| named.contains(&row.topic)) {
+            return reject(format!("Topic {} has failed over already", row.topic));
+        }
+        let topics = BTreeSet::from_iter(rows.into_iter().map(|row| row.topic));
+        self.check_names(&topics).await?;
+        Ok(topics)
+    }
+
+    /// Fails if the name of a snapshot is invalid or taken.
+    async fn check_names(&self, topics: &BTreeSet<String>) -> Result<(), AdminError> {
+        let reject = |text| Err(AdminError::Precondition(text));
+        let names = topics.iter().map(|it| format!("{}{it}", self.prefix));
+        let names = Vec::from_iter(names.map(Str::from));
+        if let Err(problem) = names.iter().try_for_each(|name| check_topic_name(name)) {
+            return reject(format!("Choose another prefix: topic {problem}"));
+        }
+        let names = MetadataTopics::Names(names);
+        let found = self.admin.cluster.metadata(&names).await?.topics;
+        let mut existing = found.into_iter().filter(|topic| topic.error_code == 0);
+        match existing.find_map(|topic| topic.name) {
+            Some(name) => reject(format!(
+                "Topic '{name}' already exists: choose another prefix"
+            )),
+            None => Ok(()),
         }
     }
 
