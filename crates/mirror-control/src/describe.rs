@@ -383,6 +383,9 @@ impl View<'_> {
                 };
                 if let Some((text, since_ms)) = hindrance {
                     (shown.error, shown.error_since_ms) = (Some(text), since_ms);
+                } else if shown.error.is_none() && shown.source_fault.is_some() {
+                    // A paused partition has no error, and only this time dates the fault.
+                    shown.error_since_ms = self.source_error().map_or(-1, |(_, since_ms)| since_ms);
                 }
                 let count = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
                 shown.skipped_offsets = count(progress.skipped_offsets);
