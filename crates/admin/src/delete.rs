@@ -146,22 +146,9 @@ impl Admin {
             .iter()
             .any(|it| it.topics > 0)
         {
-            let request = RemoveTopicsFromMirrorRequest {
-                mirror_name: mirror.into(),
-                all_topics: true,
-                offset_gap: 0,
-                is_plain: true,
-                ends_copy: true,
-                ..Default::default()
-            };
-            let results = topic_results!(mirror, self.call(&request).await?)?;
-            let errors = results.into_iter().filter_map(|it| {
-                Some(format!(
-                    "Cannot end the copy of topic {}: {}",
-                    it.topic, it.error?
-                ))
-            });
-            AdminError::unless_empty(errors.collect())?;
+            // A topic that the caller may not change must not leave the others unprotected.
+            self.end_topics(mirror, true).await?;
+            self.end_topics(mirror, false).await?;
         }
         let stopping = topics_where(&description, |row| row.state != MirrorState::Stopped);
         if stopping.is_empty() {
@@ -169,6 +156,24 @@ impl Admin {
         }
         let change = TopicChange::new(mirror, Action::Failover, Topics::All);
         self.wait(&change, &stopping, limit, None).await
+    }
+
+    async fn end_topics(&self, mirror: &str, validate_only: bool) -> Result<(), AdminError> {
+        let request = RemoveTopicsFromMirrorRequest {
+            mirror_name: mirror.into(),
+            all_topics: true,
+            validate_only,
+            offset_gap: 0,
+            is_plain: true,
+            ends_copy: true,
+            ..Default::default()
+        };
+        let results = topic_results!(mirror, self.call(&request).await?)?;
+        let errors = results.into_iter().filter_map(|it| {
+            let (topic, error) = (it.topic, it.error?);
+            Some(format!("Cannot end the copy of topic {topic}: {error}"))
+        });
+        AdminError::unless_empty(errors.collect())
     }
 
     /// Deletes a mirror. Its fences stay at the source to keep old producers out, and no mirror can

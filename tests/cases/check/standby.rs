@@ -15,6 +15,7 @@ use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{http, wait};
 
 use super::Tool;
+use crate::kafka_failback::stages::kill_after_cutover;
 
 /// A node whose listener APPS follows a mirror, and whose mirror `m` has the topics `a` and `b`.
 struct Standby {
@@ -165,16 +166,26 @@ fn a_standby_listener_serves_from_the_last_failover_to_the_failback() {
     let partial = tool.run("failback m a --yes --quiet-period 200ms");
     assert_has(&partial.stderr, "Listener APPS stays open until b");
     standby.expect_open(true);
-    tool.ok(failback);
+    kill_after_cutover(&standby.tarn, failback);
     standby.expect_open(false);
     assert!(client.is_closed(SETTLE_LIMIT).unwrap());
 
-    tool.ok(&format!("{failback} --resume-mirroring"));
+    tool.ok(failback);
     standby.expect_open(false);
     assert_has(&tool.ok("failover m --all --yes"), "Listener APPS is open");
     tool.ok("delete m --yes");
     standby.expect_open(true);
     standby.connect();
+    standby.tarn.stop();
+}
+
+#[test]
+fn deleting_a_running_mirror_opens_no_standby_listener() {
+    let source = start_source(&Settings::default());
+    let mut standby = Standby::start(&source.bootstrap(), "m", Settings::default());
+    standby.tool.ok("pause m b");
+    standby.tool.ok("delete m --yes");
+    standby.expect_open(false);
     standby.tarn.stop();
 }
 

@@ -1,4 +1,4 @@
-//! A user ends a trial after the tutorial's setup, and follows `docs/remove.md`.
+//! After the tutorial's setup, a user follows `docs/remove.md` or `docs/migration.md`.
 
 use super::{Installation, Machine, PAGE, page, read_doc};
 
@@ -9,6 +9,11 @@ tarn topic config orders $KAFKA
 tarn group list $KAFKA
 tarn user list $KAFKA
 tarn acl list $KAFKA
+";
+const MIRROR_AGAIN: &str = "\
+tarn topic delete orders payments --yes
+tarn mirror apply prod.yaml
+tarn mirror check prod --wait 1h
 ";
 /// The console producer exits with 0 after an error, so the record is read back.
 const WRITE: &str = "\
@@ -69,34 +74,77 @@ fn fence_by_mistake(machine: &mut Machine) {
     assert!(plan.contains(advice), "{plan}");
 }
 
-#[test(Long)]
-fn removing_tarn_leaves_kafka_as_it_was() {
+/// A machine that has followed the tutorial until it mirrors, and Kafka's state before that.
+fn mirroring_machine() -> (Machine, String) {
     let tutorial = read_doc(PAGE);
     let (clusters, rest) = tutorial.split_once("\n## 4. ").unwrap();
     let (mirror, _) = rest.split_once("\n## 5. ").unwrap();
-    let removal = read_doc("remove.md");
-    let (failover, cleanup) = removal.split_once("\n## 2. ").unwrap();
     let mut machine = Machine::new(&Installation::of_the_checkout());
     machine.follow(clusters);
     let before = machine.output_of(KAFKA_STATE);
     machine.follow(mirror);
+    (machine, before)
+}
+
+#[test(Long)]
+fn removing_tarn_leaves_kafka_as_it_was() {
+    let (mut machine, before) = mirroring_machine();
     let with_mirror = machine.output_of(KAFKA_STATE);
 
-    let error = machine.output_of("tarn mirror delete prod || true");
-    let advice = &page::commands(failover)[0];
-    assert!(error.contains(advice), "{error}");
+    let error = machine.output_of("kafka-mirrors.sh $TARN --delete --mirror prod || echo rejected");
+    assert!(error.contains("rejected"), "{error}");
+    let output = machine.output_of("tarn mirror delete prod");
+    assert!(output.contains("End the copy of 2 topics"), "{output}");
+    assert_eq!(machine.output_of(KAFKA_STATE), with_mirror);
+    machine.output_of(MIRROR_AGAIN);
+
     assert_each_tool_warns_of_the_fence(&mut machine);
     machine.output_of("tarn mirror failover prod orders --fence=false");
     assert_eq!(machine.output_of(KAFKA_STATE), with_mirror);
     fence_by_mistake(&mut machine);
     assert_ne!(machine.output_of(KAFKA_STATE), with_mirror);
 
-    machine.follow(failover);
-    machine.follow(cleanup);
+    machine.follow(&read_doc("remove.md"));
     assert_eq!(machine.output_of(KAFKA_STATE), before);
     let received = machine.output_of(WRITE);
     assert!(received.contains("order-6"), "{received}");
     machine.output_of("kill $TARN_PID $KAFKA_PID\nwait");
     let log = machine.read("tarn.log");
     assert_eq!(log.matches("lifted the fence").count(), 1, "{log}");
+}
+
+#[test(Long)]
+fn a_migration_has_no_problem_and_keeps_its_fences() {
+    let (mut machine, _) = mirroring_machine();
+    let page = read_doc("migration.md");
+    let (first_team, end) = page.split_once("\n## 4. ").unwrap();
+    machine.follow(first_team);
+    machine.output_of("echo paid | kafka-console-producer.sh $SHOP_ON_TARN --topic payments");
+    let check = machine.output_of("tarn mirror check prod");
+    assert!(check.contains("Keep the fence"), "{check}");
+    assert!(!check.contains("unfence"), "{check}");
+    let status = machine.output_of("tarn mirror status prod");
+    for words in [
+        "is up to date with its source. 1 topic has moved to this cluster",
+        "No action is needed",
+        "tarn mirror delete prod",
+        "tarn mirror unfence prod payments",
+        "Mirror prod: healthy",
+    ] {
+        assert!(status.contains(words), "{words}:\n{status}");
+    }
+
+    machine.output_of("tarn mirror promote prod orders");
+    let fenced = machine.output_of(KAFKA_STATE);
+    let plan = machine.output_of("tarn mirror delete prod --dry-run");
+    for words in [
+        "may lack records of 1 topic that Tarn has: payments",
+        "Leave 2 topics fenced",
+        "The archive",
+    ] {
+        assert!(plan.contains(words), "{words}:\n{plan}");
+    }
+    machine.follow(end);
+    assert_eq!(machine.output_of(KAFKA_STATE), fenced);
+    machine.output_of("kill $TARN_PID $KAFKA_PID\nwait");
 }
