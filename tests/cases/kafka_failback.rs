@@ -1,5 +1,8 @@
 //! The failback to Apache Kafka. Results are read with Kafka's own consumer and admin client.
 
+mod bank;
+mod choices;
+mod cutover;
 mod deleted_records;
 mod downtime;
 mod end_gap;
@@ -11,10 +14,10 @@ mod kills;
 mod limits;
 mod logs;
 mod offsets;
-mod resume;
 mod round_trip;
 mod runs;
 mod salvage;
+pub(crate) mod stages;
 mod state;
 mod tables;
 
@@ -25,6 +28,7 @@ use tarn_tests::tarn::{Tarn, mirror_command as command};
 use tarn_tests::wait;
 
 use crate::fixture::{SOON, unique};
+use crate::subcommands::shell;
 
 /// The group that holds the checkpoints of mirror `m`.
 const CHECKPOINTS: &str = "tarn-failback-m";
@@ -68,6 +72,55 @@ fn rejected(tarn: &Tarn, arguments: &str, code: i32, words: &str) -> Value {
     let message = report["error"]["message"].as_str().unwrap_or_default();
     assert!(message.contains(words), "{report:#}");
     report
+}
+
+/// A failback that copies the records, and whose cutover the operator declines.
+#[track_caller]
+fn copy(tarn: &Tarn, arguments: &str) -> Value {
+    stages::decline_cutover(tarn, &failback_line(arguments))
+}
+
+/// A failback that is killed once it has moved the groups, so that Tarn keeps its log.
+#[track_caller]
+fn cut_over(tarn: &Tarn, arguments: &str) {
+    stages::kill_after_cutover(tarn, &failback_line(arguments));
+}
+
+/// The kind and the names of each open choice of a rejected failback.
+fn choices(report: &Value) -> Vec<String> {
+    let describe = |choice: &Value| {
+        let names = choice["names"].as_array().unwrap();
+        let words = [&choice["kind"]].into_iter().chain(names);
+        Vec::from_iter(words.filter_map(Value::as_str)).join(" ")
+    };
+    let open = report["choices"].as_array().into_iter().flatten();
+    open.map(describe).collect()
+}
+
+/// A failback that, like its dry run, must be rejected with exactly these [`choices`].
+#[track_caller]
+fn open_choices(tarn: &Tarn, arguments: &str, expected: &[&str]) -> Value {
+    let preview = rejected(tarn, &format!("{arguments} --dry-run"), 1, " open");
+    let report = rejected(tarn, arguments, 1, " open");
+    assert_eq!([choices(&preview), choices(&report)], [expected; 2]);
+    report
+}
+
+/// The commands of all answers in the report of a rejected failback.
+fn answers(report: &Value) -> Vec<&str> {
+    let open = report["choices"].as_array().unwrap().iter();
+    let all = open.flat_map(|choice| choice["answers"].as_array().unwrap());
+    all.map(|it| it["command"].as_str().unwrap()).collect()
+}
+
+/// Runs the first of those commands that contains `words`.
+#[track_caller]
+fn answer(tarn: &Tarn, report: &Value, words: &str) -> Value {
+    let line = answers(report).into_iter().find(|it| it.contains(words));
+    let line = line.unwrap_or_else(|| panic!("no answer has {words}: {report:#}"));
+    let output = shell(tarn, &format!("{} --json", line.replace(" --json", "")));
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    serde_json::from_str(&output.stdout).unwrap()
 }
 
 /// The rows of one `kind` in the plan of a report contain `words`.
@@ -150,4 +203,12 @@ fn await_end(cluster: &Cluster, topic: &str, at_least: i64) {
         let end = cluster.end_offset(topic, 0);
         (end >= at_least).then_some(()).ok_or(end.to_string())
     });
+}
+
+/// Returns once the cluster has the marker.
+fn end_transaction(cluster: &Cluster, topic: &str, name: &str, operation: &str) {
+    let end = cluster.end_offset(topic, 0);
+    cluster.call(operation, json!({"name": name}));
+    cluster.call("producer_close", json!({"name": name}));
+    await_end(cluster, topic, end + 1);
 }

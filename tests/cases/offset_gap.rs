@@ -102,7 +102,7 @@ fn a_failback_to_kafka_copies_the_records_and_not_the_gap() {
     tarn.cluster().call("commit_offset", in_gap.clone());
     text(
         &tarn,
-        &format!("failback m {idle} --quiet-period 0s --resume-mirroring --yes"),
+        &format!("failback m {idle} --quiet-period 0s --keep-offsets=false --yes"),
     );
     assert_eq!(source.call("group_offset", in_gap)["offset"], 10);
 
@@ -120,12 +120,13 @@ fn a_failback_to_kafka_copies_the_records_and_not_the_gap() {
         tarn.cluster().call("commit_offset", commit);
         group
     });
-    let plan = text(&tarn, &format!("failback m {topic} --dry-run"));
+    let failback = format!("failback m {topic} --keep-offsets=false --skip-lost {topic}");
+    let plan = text(&tarn, &format!("{failback} --dry-run"));
     assert!(
         !plan.contains("1000002") && !plan.contains("1,000,002"),
         "{plan}"
     );
-    let line = format!("failback m {topic} --quiet-period 0s --resume-mirroring --yes");
+    let line = format!("{failback} --quiet-period 0s --yes");
     let report = json(&tarn, &line);
     let row = &report["partitions"][0];
     assert_eq!(

@@ -150,12 +150,13 @@ fn every_reader_gets_the_remote_offsets() {
     let end = here.end_offset(topic, 0);
     here.produce_many(topic, 1, 4_000, 1_000, json!({}));
     await_evicted(&tarn, topic, end + 1_000);
-    succeeds(at, "failback m --all --quiet-period 0s --yes");
     let content = |it: &Cluster| {
         let records = it.consume(topic, 0, true).into_iter();
         Vec::from_iter(records.map(|it| it.splitn(3, ':').last().unwrap().to_owned()))
     };
-    assert!(content(&source) == content(&here));
+    let written = content(&here);
+    succeeds(at, "failback m --all --quiet-period 0s --yes");
+    assert!(content(&source) == written);
     tarn.check_healthy();
 }
 

@@ -6,7 +6,7 @@ use super::tables::put;
 use super::*;
 
 #[test]
-fn deleted_records_are_neither_counted_nor_protected() {
+fn deleted_records_are_not_counted() {
     let kafka = Kafka::shared();
     let (production, tarn) = (kafka.cluster(), Tarn::start());
     let topic = unique("table");
@@ -23,7 +23,7 @@ fn deleted_records_are_neither_counted_nor_protected() {
     production.call("delete_records", json!({"topic": topic, "before": 2}));
     put(&tarn.cluster(), &topic, "a=new");
 
-    let report = failback(&tarn, "--all");
+    let report = copy(&tarn, "--all --reconcile-tables");
     let partition = &report["partitions"][0];
     let figures = ["kafkaOnlyFrom", "kafkaOnlyRecords"].map(|field| &partition[field]);
     assert_eq!(figures, [2, 1], "{report:#}");

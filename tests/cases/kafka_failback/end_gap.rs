@@ -38,7 +38,7 @@ fn a_salvage_and_a_failback_pass_a_gap_at_the_end_of_kafkas_log() {
     }
     assert_eq!(exported(&tarn.cluster(), TOPIC, 0), [2]);
 
-    let report = failback(&tarn, "--all");
+    let report = copy(&tarn, "--all --reconcile-tables");
     let partition = &report["partitions"][0];
     assert_eq!(partition["kafkaOnlyRecords"], 1, "{report:#}");
     assert_eq!(partition["differingKeys"], 1, "{report:#}");

@@ -33,7 +33,7 @@ fn offsets_outlast_the_retention(version: &str) {
         drop(member(&kafka.bootstrap(), group, &topic));
     }
 
-    failback(&tarn, "--all");
+    cut_over(&tarn, "--all");
     let offsets = |group| [busy, idle].map(|partition| committed(&target, group, partition));
     wait::until(
         SOON * 6,

@@ -11,10 +11,11 @@ use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 
+use super::tables::two_histories;
 use super::*;
 use crate::fixture::{leave_open, mirrored, sample_topic};
 use crate::security::acls::{PASSWORD, grant, guarded};
-use crate::subcommands::{on_terminal, shell};
+use crate::subcommands::on_terminal;
 
 /// A topic with 10 mirrored records, and 10 more on Tarn.
 pub(super) fn failed_over(kafka: &Kafka) -> (Tarn, String) {
@@ -40,34 +41,6 @@ pub(super) fn member(bootstrap: &str, group: &str, topic: &str) -> BaseConsumer 
         (count > 0).then_some(()).ok_or("none yet".into())
     });
     consumer
-}
-
-#[test]
-fn a_late_abort_on_tarn_does_not_make_the_applications_on_kafka_stop() {
-    for arguments in ["--all", "--all --keep-offsets"] {
-        resume_after_a_late_abort(arguments);
-    }
-}
-
-fn resume_after_a_late_abort(arguments: &str) {
-    let kafka = Kafka::shared();
-    let target = kafka.cluster();
-    let (tarn, topic) = failed_over(kafka);
-    let dr = tarn.cluster();
-    failback(&tarn, arguments);
-    leave_open(&dr, &topic, &topic, 1);
-    dr.call("txn_abort", json!({"name": topic}));
-    dr.call("producer_close", json!({"name": topic}));
-    await_end(&dr, &topic, 22);
-
-    let application = unique("application");
-    leave_open(&target, &topic, &application, 1);
-    failback(&tarn, "--all --resume-mirroring");
-    target.call("txn_commit", json!({"name": application}));
-    target.call("producer_close", json!({"name": application}));
-    await_end(&target, &topic, 22);
-    tarn.await_caught_up(&target, &topic, 1, SOON);
-    assert_eq!(read(&dr, &topic, 0, true).len(), 21);
 }
 
 #[test]
@@ -100,9 +73,10 @@ fn another_writer_on_kafka_stops_the_copy_until_it_is_gone() {
     assert_eq!(running.wait(SOON).unwrap().code(), Some(1));
     assert!(running.output().contains("Another producer"));
 
+    let here = read(&dr, &topic, 0, true);
     let report = failback(&tarn, "--all");
     assert_eq!(report["partitions"][0]["kafkaOnlyTo"], before + 11);
-    let (here, mut there) = (read(&dr, &topic, 0, true), read(&target, &topic, 0, true));
+    let mut there = read(&target, &topic, 0, true);
     there.retain(|it| it.0 != before + 10);
     assert_same_content(&content(&there, before), &content(&here, 10), &topic);
 }
@@ -148,12 +122,7 @@ fn the_command_follows_producers_and_waits_for_consumers() {
     let (dr, first) = (tarn.cluster(), (topic.as_str(), 0));
     commit(&dr, &topic, first, 15);
     let consumer = member(&tarn.bootstrap(), &topic, &topic);
-    rejected(
-        &tarn,
-        "--all --deadline 3s --resume-mirroring",
-        2,
-        "deadline",
-    );
+    rejected(&tarn, "--all --deadline 3s", 2, "deadline");
     assert_eq!(committed(&target, &topic, first), -1);
 
     // A member on Kafka would process the copy again, so nothing is written.
@@ -171,7 +140,7 @@ fn the_command_follows_producers_and_waits_for_consumers() {
         "load_start",
         json!({"name": topic, "topics": [topic], "rate": 500}),
     );
-    let mut running = start_failback(&tarn, "--all --quiet-period 1s --resume-mirroring");
+    let mut running = start_failback(&tarn, "--all --quiet-period 1s");
     await_end(&target, &topic, 1000);
     dr.call("load_stop", json!({"name": topic}));
     await_end(&target, &topic, dr.end_offset(&topic, 0));
@@ -188,23 +157,19 @@ fn the_command_follows_producers_and_waits_for_consumers() {
 }
 
 #[test]
-fn records_written_after_the_verification_are_reported() {
-    let target = Kafka::shared().cluster();
-    let (tarn, topic) = failed_over(Kafka::shared());
-    failback(&tarn, "--all");
-    leave_open(&target, &topic, &topic, 1);
-    tarn.cluster().produce_many(&topic, 1, 2, 20, json!({}));
-    // No room to save the records: the command stops just before the topic is added.
+fn a_truncation_that_cannot_save_the_only_copy_waits_and_leaves_no_consent() {
+    let (tarn, topic) = two_histories(Kafka::shared());
+    let written = read(&tarn.cluster(), &topic, 0, true);
+    let arguments = "--all --reconcile-tables=false";
     run(&tarn, "config m --set mirror.cut.max.bytes=1");
-    let report = rejected(&tarn, "--all --resume-mirroring", 2, "stays writable");
+    let report = rejected(&tarn, arguments, 2, "has no room");
     assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
     assert!(!has_consent(&tarn));
     // As if a run below format level 6 was killed before the add.
     run(&tarn, &format!("config m --set {CONSENT}=true"));
-    rejected(&tarn, "--all --resume-mirroring", 2, "stays writable");
+    rejected(&tarn, arguments, 2, "has no room");
     assert!(!has_consent(&tarn));
-    target.call("txn_abort", json!({"name": topic}));
-    target.call("producer_close", json!({"name": topic}));
+    assert_eq!(read(&tarn.cluster(), &topic, 0, true), written);
 
     // As if the command of an earlier release was killed after the add.
     run(
@@ -212,9 +177,8 @@ fn records_written_after_the_verification_are_reported() {
         &format!("config m --unset mirror.cut.max.bytes --set {CONSENT}=true"),
     );
     run(&tarn, &format!("add m {topic} --yes"));
-    rejected(&tarn, "--all", 3, "after the verification");
+    assert_eq!(failback(&tarn, arguments)["resumed"], true);
     assert!(!has_consent(&tarn));
-    failback(&tarn, "--all");
 }
 
 /// Sends Ctrl-C, and returns the output.
@@ -248,7 +212,7 @@ fn with_a_node_down_ctrl_c_leaves_nothing_that_the_next_run_cannot_finish() {
     let tarn = &*nodes.node(1);
 
     let consumer = member(&tarn.bootstrap(), &topic, &topic);
-    let running = start_failback(tarn, "--all --resume-mirroring");
+    let running = start_failback(tarn, "--all");
     await_end(&target, &topic, 11);
     assert!(interrupt(running).contains("The failback is incomplete"));
     drop(consumer);
@@ -261,7 +225,7 @@ fn with_a_node_down_ctrl_c_leaves_nothing_that_the_next_run_cannot_finish() {
         tarn,
         &format!("config m --set bootstrap.servers={silent} {patient}"),
     );
-    let arguments = format!("--all --resume-mirroring --to-bootstrap-server {source}");
+    let arguments = format!("--all --to-bootstrap-server {source}");
     let running = start_failback(tarn, &arguments);
     let await_output = |line: &str, words: &str| {
         wait::until(SOON * 2, words, || {
@@ -286,7 +250,7 @@ fn with_a_node_down_ctrl_c_leaves_nothing_that_the_next_run_cannot_finish() {
     assert_eq!(committed(&target, &topic, (&topic, 0)), 15);
 }
 
-/// The permissions are those in docs/failback.md.
+/// The permissions are those in docs/security.md.
 #[test]
 fn the_documented_permissions_are_enough() {
     let (source, standby) = (guarded(&["operator"]), guarded(&["operator"]));
@@ -349,19 +313,28 @@ fn the_documented_permissions_are_enough() {
     allow(tarn.port(), &["describe group *"]);
     allow(kafka.port(), &on_topics);
     allow(kafka.port(), &["read group app"]);
-    await_output(&line, 1, "on Kafka: TOPIC_AUTHORIZATION_FAILED");
-    allow(kafka.port(), &["write topic t*"]);
-    await_output(&format!("{line} --dry-run"), 1, "tarn-failback-m");
-    allow(tarn.port(), &["read group tarn-failback-m"]);
-    let resuming = format!("{line} --resume-mirroring --dry-run");
-    await_output(&resuming, 1, "--resume-mirroring needs ALTER");
-    await_output(&line, 0, "Copied and verified 10 records");
+    // A permission that only a later step needs stops the command before the copy too.
+    for (words, port, acl) in [
+        ("needs ALTER on mirror m", tarn.port(), "alter mirror m"),
+        (
+            "ALTER_CONFIGS on topic",
+            tarn.port(),
+            "alter_configs topic t*",
+        ),
+        (
+            "DELETE on group",
+            tarn.port(),
+            "delete group tarn-failback-m",
+        ),
+        ("tarn-failback-m", tarn.port(), "read group tarn-failback-m"),
+        ("ALTER_CONFIGS", tarn.port(), "alter_configs mirror m"),
+        ("WRITE on topic", kafka.port(), "write topic t*"),
+    ] {
+        await_output(&line, 1, words);
+        assert_eq!(kafka.cluster().end_offset(&topic, 0), 10);
+        allow(port, &[acl]);
+    }
+    await_output(&line, 0, "Mirroring again");
     assert_eq!(committed(&kafka.cluster(), "app", (&topic, 0)), 15);
-    allow(tarn.port(), &["alter mirror m", "alter_configs mirror m"]);
-    allow(
-        tarn.port(),
-        &["alter_configs topic t*", "delete group tarn-failback-m"],
-    );
-    await_output(&format!("{line} --resume-mirroring"), 0, "Mirroring again");
     assert_eq!(kafka.cluster().end_offset(&topic, 0), 20);
 }

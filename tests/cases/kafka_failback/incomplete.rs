@@ -1,4 +1,4 @@
-//! The time after `--resume-mirroring` in which only Kafka has what was written to Tarn.
+//! The time after the truncation in which only Kafka has what was written to Tarn.
 
 use tarn_tests::kafka::Kafka;
 
@@ -25,7 +25,7 @@ fn the_standby_is_incomplete_until_it_has_copied_again_what_it_truncated() {
         let output = process::run(command(&tarn.bootstrap(), line), SOON * 6);
         output.unwrap().stdout
     };
-    let resumed = text(&tarn, &failback_line("--all --resume-mirroring"));
+    let resumed = text(&tarn, &failback_line("--all"));
     assert!(resumed.contains("shows when they are back"), "{resumed}");
     assert!(is_incomplete(&tarn));
     let checked = text(&tarn, "check m");

@@ -8,6 +8,7 @@ use tarn_tests::jars::KAFKA_CURRENT;
 use tarn_tests::kafka::{Kafka, RARE_LOG_TASKS};
 use tarn_tests::kafka_cluster::KafkaCluster;
 
+use super::guards::member;
 use super::offsets::assert_kept;
 use super::*;
 use crate::cluster::kills::number_of;
@@ -85,7 +86,7 @@ fn survive(kafka: &mut Kafka, tarn: &mut Tarn, gap: i64, kills: &[(Victim, Phase
     (0..PARTITIONS).for_each(|it| commit(&dr, &topic, (&topic, it), offset(it)));
 
     let keep = if gap > 0 { "--keep-offsets" } else { "" };
-    let arguments = format!("{topic} {keep} --resume-mirroring --quiet-period 300ms --full");
+    let arguments = format!("{topic} {keep} --skip-lost {topic} --quiet-period 300ms --full");
     for (victim, phase) in kills {
         let mut running = start_failback(tarn, &arguments);
         await_phase(*phase, &mut running, kafka, &topic);
@@ -180,6 +181,7 @@ fn the_copy_continues_at_a_new_leader() {
         200,
         json!({"batch.size": "1000"}),
     );
+    let written = Vec::from_iter((0..PARTITIONS).map(|it| read(&dr, &topic, it, false)));
     let mut running = start_failback(&tarn, "--all");
     let leader = kafka.leader(&topic, 0);
     await_phase(Phase::Copy, &mut running, kafka.node(leader), &topic);
@@ -189,9 +191,9 @@ fn the_copy_continues_at_a_new_leader() {
         "{}",
         running.output()
     );
-    for partition in 0..PARTITIONS {
-        let [here, there] = [&dr, &target].map(|it| read(it, &topic, partition, false));
-        assert_same_content(&content(&there, 0), &content(&here, 0), &topic);
+    for (partition, here) in (0..).zip(&written) {
+        let there = read(&target, &topic, partition, false);
+        assert_same_content(&content(&there, 0), &content(here, 0), &topic);
     }
 }
 
@@ -231,6 +233,10 @@ fn offsets_are_equal_after_kills_of_the_command_and_of_leaders() {
     mirror_and_fail_over(&target, tarn, &topic, PARTITIONS);
     target.produce_many(&topic, PARTITIONS, 6, 10, json!({}));
     open_transactional(&dr, &topic);
+    // This consumer keeps each run from making the cutover. It has read the lost records on Kafka.
+    commit(&target, &topic, (&topic, 0), 2);
+    commit(&dr, &topic, (&topic, 0), 0);
+    let consumer = member(&tarn.bootstrap(), &topic, &topic);
     let mut arguments = "--all --keep-offsets";
     for kill in 1..=kills {
         write_transactions(&dr, &topic);
@@ -247,18 +253,19 @@ fn offsets_are_equal_after_kills_of_the_command_and_of_leaders() {
         if kill % 5 == 0 {
             kafka.node(leader).kill();
             kafka.node(leader).restart();
-            assert!(
-                running.wait(SOON * 10).unwrap().success(),
-                "{}",
-                running.output()
-            );
+            wait::until(SOON * 10, "the same run catches up", || {
+                running.check_running().unwrap();
+                let has_caught_up = target.end_offset(&topic, 0) == dr.end_offset(&topic, 0);
+                has_caught_up.then_some(()).ok_or_else(|| running.output())
+            });
             kafka.await_in_sync(&topic);
-        } else {
-            running.kill();
         }
+        running.kill();
     }
     dr.call("producer_close", json!({"name": topic}));
-    let report = failback(tarn, arguments);
+    drop(consumer);
+    cut_over(tarn, arguments);
+    let report = failback(tarn, "--all --dry-run");
     for partition in 0..PARTITIONS {
         assert_eq!(
             report["partitions"][partition as usize]["offsets"]["equal"],

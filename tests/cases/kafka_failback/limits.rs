@@ -9,7 +9,6 @@ use tarn_tests::raw::{self, RawClient};
 use tarn_tests::{not_run, segments};
 
 use super::guards::member;
-use super::tables::put;
 use super::*;
 use crate::archive::undo::{DAY_MS, await_config, now_ms, set, write_at};
 use crate::damage::SmallDisk;
@@ -93,7 +92,7 @@ fn records_that_only_kafka_has_are_not_evicted(kafka: &Kafka, tarn: &Tarn) {
         RETENTION,
         sufficient(&report, RETENTION),
     );
-    failback(tarn, &topic);
+    failback(tarn, &format!("{topic} --copy-configs=false"));
     let log_start = wait::until(SOON, "Kafka applies its retention", || {
         let start = production.start_offset(&topic, 0);
         (start > 0).then_some(start).ok_or(start.to_string())
@@ -114,7 +113,8 @@ fn a_full_topic_returns_unless_a_group_or_markers_need_room(kafka: &Kafka, tarn:
     run(tarn, &format!("failover m {topic} --offset-gap 1000 --yes"));
     write_kilobytes(&production, &topic, 3);
     write_kilobytes(&standby, &topic, 10);
-    let preview = format!("{topic} --dry-run");
+    let chosen = format!("{topic} --skip-lost {topic} --copy-configs=false");
+    let preview = format!("{chosen} --keep-offsets=false --dry-run");
     commit(&production, "recent", first, 290);
     let plan = failback(tarn, &preview);
     assert_eq!(plan["limits"]["removals"], json!([]));
@@ -126,7 +126,7 @@ fn a_full_topic_returns_unless_a_group_or_markers_need_room(kafka: &Kafka, tarn:
     failback(tarn, &preview);
 
     run(tarn, &format!("salvage m {topic}"));
-    let padding = format!("{topic} --keep-offsets");
+    let padding = format!("{chosen} --keep-offsets");
     let report = rejected(tarn, &padding, 1, "to make room for markers");
     let accepted = failback(tarn, &format!("{padding} --accept-removal --dry-run"));
     let removals = accepted["limits"]["removals"].to_string();
@@ -134,7 +134,7 @@ fn a_full_topic_returns_unless_a_group_or_markers_need_room(kafka: &Kafka, tarn:
     assert_eq!(production.end_offset(&topic, 0), 303);
     let limit = sufficient(&report, RETENTION);
     assert_eq!(follow(&report, "To raise", &production, &topic), limit);
-    failback(tarn, &padding);
+    cut_over(tarn, &padding);
     let bytes = stored_bytes(kafka, &topic);
     assert!((limit * 3 / 4..=limit).contains(&bytes), "{bytes} {limit}");
 
@@ -147,13 +147,30 @@ fn a_full_topic_returns_unless_a_group_or_markers_need_room(kafka: &Kafka, tarn:
     let replay =
         format!("truncated export m {topic} --to-topic {topic} --to-bootstrap-server {address}");
     let end = production.end_offset(&topic, 0);
-    run(tarn, &replay);
+    run(tarn, &format!("{replay} --salvaged"));
+    tarn.await_caught_up(&production, &topic, 1, SOON);
     commit(&production, "restarted", first, 10);
     let report = run_at(&tarn.bootstrap(), &replay, 1);
     assert_eq!(production.end_offset(&topic, 0), end + 3);
     follow(&report, "To raise", &production, &topic);
     run(tarn, &replay);
-    assert_eq!(production.end_offset(&topic, 0), end + 6);
+    assert_eq!(production.end_offset(&topic, 0), end + 13);
+}
+
+fn a_few_markers_do_not_stop_the_return_of_a_full_topic(kafka: &Kafka, tarn: &Tarn) {
+    let production = kafka.cluster();
+    let topic = unique("padded");
+    production.create_topic(&topic, 1, json!({"retention.bytes": "4194304"}));
+    write_kilobytes(&production, &topic, 4_300);
+    tarn.add_topics("m", &topic);
+    tarn.await_caught_up(&production, &topic, 1, SOON);
+    run(tarn, &format!("failover m {topic} --offset-gap 1000 --yes"));
+    write_kilobytes(&tarn.cluster(), &topic, 10);
+    commit(&tarn.cluster(), &topic, (&topic, 0), 5_310);
+    let report = failback(tarn, &format!("{topic} --keep-offsets"));
+    assert_eq!(report["limits"]["removals"], json!([]));
+    assert_eq!(production.end_offset(&topic, 0), 5_310);
+    assert_eq!(committed(&production, &topic, (&topic, 0)), 5_310);
 }
 
 fn a_lower_limit_than_tarns_rejects_only_a_copy_that_exceeds_it(kafka: &Kafka, tarn: &Tarn) {
@@ -165,16 +182,17 @@ fn a_lower_limit_than_tarns_rejects_only_a_copy_that_exceeds_it(kafka: &Kafka, t
     mirror_and_fail_over(&production, tarn, &topic, 1);
     set(&standby, &topic, RETENTION, -1);
     write_kilobytes(&standby, &topic, 10);
-    failback(tarn, &topic);
+    let arguments = format!("{topic} --copy-configs=false");
+    copy(tarn, &arguments);
     write_kilobytes(&standby, &topic, 95);
-    rejected(tarn, &topic, 1, "copied ones that Tarn would keep");
+    rejected(tarn, &arguments, 1, "copied ones that Tarn would keep");
     assert_eq!(production.end_offset(&topic, 0), 11);
 
     // The run waits for the consumer, and the limit is set back meanwhile.
     set(&production, &topic, RETENTION, 1_000_000);
     commit(&standby, &topic, (&topic, 0), 1);
     let consumer = member(&tarn.bootstrap(), &topic, &topic);
-    let mut running = start_failback(tarn, &format!("{topic} --resume-mirroring"));
+    let mut running = start_failback(tarn, &arguments);
     await_end(&production, &topic, 106);
     set(&production, &topic, RETENTION, 100_000);
     drop(consumer);
@@ -191,69 +209,8 @@ fn a_size_limit_deletes_no_record_that_is_still_needed() {
     let tarn = mirrored(&kafka, &[]);
     records_that_only_kafka_has_are_not_evicted(&kafka, &tarn);
     a_full_topic_returns_unless_a_group_or_markers_need_room(&kafka, &tarn);
+    a_few_markers_do_not_stop_the_return_of_a_full_topic(&kafka, &tarn);
     a_lower_limit_than_tarns_rejects_only_a_copy_that_exceeds_it(&kafka, &tarn);
-}
-
-#[test]
-fn a_value_that_kafka_accepted_after_the_failover_is_superseded_only_by_choice() {
-    let kafka = Kafka::shared();
-    let production = kafka.cluster();
-    let topic = unique("superseded");
-    production.create_topic(&topic, 1, json!({"cleanup.policy": "compact"}));
-    put(&production, &topic, "a=mirrored b=mirrored");
-    let tarn = mirrored(kafka, &[(&topic, 1)]);
-    run(&tarn, "failover m --all --yes");
-    put(&tarn.cluster(), &topic, "a=older c=new");
-    put(&production, &topic, "b=newer");
-    let plan = failback(&tarn, "--all --dry-run");
-    assert_eq!(plan["limits"]["removals"], json!([]));
-
-    put(&production, &topic, "a=newer");
-    let harm = "value of 1 key. Kafka accepted those values after the failover";
-    rejected(&tarn, "--all", 1, harm);
-    assert_eq!(production.end_offset(&topic, 0), 4);
-    for option in ["--accept-removal", "--reconcile-tables"] {
-        let plan = failback(&tarn, &format!("--all {option} --dry-run"));
-        assert!(plan["limits"]["removals"].to_string().contains(harm));
-    }
-
-    put(&tarn.cluster(), &topic, "a=newer");
-    failback(&tarn, "--all");
-    assert_eq!(production.end_offset(&topic, 0), 7);
-}
-
-#[test]
-fn a_record_from_after_the_plan_supersedes_a_newer_value_only_by_choice() {
-    let kafka = Kafka::shared();
-    let production = kafka.cluster();
-    let topic = unique("unplanned");
-    production.create_topic(&topic, 1, json!({"cleanup.policy": "compact"}));
-    put(&production, &topic, "a=mirrored");
-    let tarn = mirrored(kafka, &[(&topic, 1)]);
-    let standby = tarn.cluster();
-    run(&tarn, "failover m --all --yes");
-    put(&standby, &topic, "b=planned");
-    put(&production, &topic, "a=newer");
-    let plan = failback(&tarn, "--all --accept-removal --dry-run");
-    assert_planned(&plan, "unchecked", "can supersede further values");
-
-    // The run waits for the consumer, and copies what Tarn accepts meanwhile.
-    commit(&standby, &topic, (&topic, 0), 1);
-    let consumer = member(&tarn.bootstrap(), &topic, &topic);
-    let mut running = start_failback(&tarn, "--all");
-    await_end(&production, &topic, 3);
-    put(&standby, &topic, "b=later");
-    await_end(&production, &topic, 4);
-    put(&standby, &topic, "a=stale");
-    let status = running.wait(SOON * 2).unwrap();
-    let output = running.output();
-    assert_eq!(status.code(), Some(2), "{output}");
-    assert!(output.contains("after the plan was made"), "{output}");
-    drop(consumer);
-    rejected(&tarn, "--all", 1, "value of 1 key");
-    assert_eq!(production.end_offset(&topic, 0), 4);
-    failback(&tarn, "--all --accept-removal");
-    assert_eq!(production.end_offset(&topic, 0), 5);
 }
 
 fn write_without_timestamp(tarn: &Tarn, topic: &str) {
@@ -279,19 +236,20 @@ fn timestamps_that_kafka_would_reject_are_found_before_the_first_record_is_copie
     set(&production, &topic, BEFORE, DAY_MS);
     set(&standby, &topic, "retention.ms", -1);
     write_without_timestamp(&tarn, &topic);
-    failback(&tarn, "--all --dry-run");
+    let arguments = "--all --copy-configs=false";
+    failback(&tarn, &format!("{arguments} --dry-run"));
 
     set(&standby, &topic, AFTER, 2 * DAY_MS);
     write_at(&standby, &topic, "early", 0..1, now_ms() + DAY_MS);
-    let report = rejected(&tarn, "--all", 1, AFTER);
+    let report = rejected(&tarn, arguments, 1, AFTER);
     set(&production, &topic, AFTER, sufficient(&report, AFTER));
 
     write_at(&standby, &topic, "late", 0..1, now_ms() - 3 * DAY_MS);
-    let report = rejected(&tarn, "--all", 1, BEFORE);
+    let report = rejected(&tarn, arguments, 1, BEFORE);
     assert!(sufficient(&report, BEFORE) > 3 * DAY_MS);
     assert_eq!(production.end_offset(&topic, 0), 4);
     set(&production, &topic, BEFORE, 4 * DAY_MS);
-    failback(&tarn, "--all");
+    failback(&tarn, arguments);
     assert_eq!(production.end_offset(&topic, 0), 7);
 }
 
@@ -334,7 +292,7 @@ fn a_copy_never_fills_a_disk_of_kafka() {
     production.produce_many(&topic, 1, 1, 10, json!({}));
     set(&production, &topic, "segment.bytes", 1 << 20);
     set(&production, &topic, RETENTION, 1 << 20);
-    let accepting = "--all --accept-removal";
+    let accepting = "--all --accept-removal --copy-configs=false";
     rejected(&tarn, accepting, 2, "stopped before it fills a disk");
     let copied = production.end_offset(&topic, 0);
     assert!((3..i64::from(RECORDS)).contains(&copied), "{copied}");

@@ -5,6 +5,7 @@ use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 use tarn_tests::segments;
 
+use super::guards::member;
 use super::*;
 use crate::fixture::{mirrored, three_transactions};
 use crate::security::acls::call_until;
@@ -43,11 +44,11 @@ pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
     let lowering = format!("lower its offsets in {topic} to the log end");
     assert_planned(&plan, "reconfigures", &lowering);
     let assert_whole = || {
-        assert_eq!(failback(tarn, &topic)["partitions"][0]["startOffset"], 10);
+        assert_eq!(copy(tarn, &topic)["partitions"][0]["startOffset"], 10);
         assert_eq!(read(&target, &topic, 0, false), read(&dr, &topic, 0, false));
     };
     assert_whole();
-    assert_eq!(committed(&target, &topic, (&topic, 0)), 15);
+    assert_eq!(committed(&target, &topic, (&topic, 0)), 10);
     commit(&dr, CHECKPOINTS, (&topic, 0), 0);
     assert_whole();
     if is_full() {
@@ -56,28 +57,33 @@ pub(super) fn kafka_loses_records(kafka: &mut Kafka, tarn: &Tarn) {
         crash_and_truncate(kafka, &topic, 23);
         assert_whole();
     }
-    failback(tarn, &format!("{topic} --resume-mirroring"));
+    failback(tarn, &topic);
+    assert_eq!(committed(&target, &topic, (&topic, 0)), 15);
     tarn.await_caught_up(&target, &topic, 1, SOON);
 }
 
 #[test]
-fn progress_is_rebuilt_from_the_logs_and_of_two_commands_the_later_one_finishes() {
+fn progress_is_rebuilt_from_the_logs_and_of_two_commands_the_later_one_continues() {
     let kafka = Kafka::shared();
     let (tarn, topic) = failed_over(kafka, json!({"max.message.bytes": "2000"}));
     let (target, dr) = (kafka.cluster(), tarn.cluster());
+    commit(&dr, &topic, (&topic, 0), 0);
     for round in 0..2 {
         three_transactions(&dr, &topic, &format!("{topic}-{round}"));
         dr.produce_many(&topic, 1, 1000, 100 + round, json!({"batch.size": "1000"}));
+        // The consumer keeps both runs from making the cutover.
+        let consumer = member(&tarn.bootstrap(), &topic, &topic);
         let mut runs = [(); 2].map(|()| start_failback(&tarn, "--all"));
-        let codes = runs
-            .each_mut()
-            .map(|run| run.wait(SOON * 2).unwrap().code());
-        assert!(codes.contains(&Some(0)), "{}", runs[0].output());
-        for (run, code) in runs.iter().zip(codes) {
-            let output = run.output();
-            let was_fenced = code == Some(2) && output.contains("a later run has taken over");
-            assert!(code == Some(0) || was_fenced, "{output}");
-        }
+        let earlier = wait::until(SOON * 2, "one run stops", || {
+            let mut running = runs.iter_mut().map(Process::check_running);
+            running.position(|it| it.is_err()).ok_or("both run".into())
+        });
+        let output = runs[earlier].output();
+        assert!(output.contains("a later run has taken over"), "{output}");
+        await_end(&target, &topic, read(&dr, &topic, 0, true).len() as i64);
+        runs[1 - earlier].check_running().unwrap();
+        drop(runs);
+        drop(consumer);
         // As if the checkpoint had expired.
         commit(&dr, CHECKPOINTS, (&topic, 0), 0);
     }
@@ -86,12 +92,7 @@ fn progress_is_rebuilt_from_the_logs_and_of_two_commands_the_later_one_finishes(
 
     // With neither a checkpoint nor the records to compare, nothing is proven.
     dr.call("delete_records", json!({"topic": topic, "before": 500}));
-    rejected(
-        &tarn,
-        "--all --resume-mirroring",
-        3,
-        "Nothing was truncated",
-    );
+    rejected(&tarn, "--all", 3, "Nothing was truncated");
     assert_eq!(read(&target, &topic, 0, false), there);
 }
 
@@ -111,7 +112,7 @@ fn compaction_on_tarn_makes_no_group_skip_a_record() {
         dr.produce(&topic, records, json!({"linger.ms": "100"}));
     };
     write(&[0, 1, 2, 3, 4, 5]);
-    failback(&tarn, "--all");
+    copy(&tarn, "--all");
     let copied = read(&dr, &topic, 0, true);
 
     // Removes copied records, and leaves a gap in a batch that is not copied yet.
@@ -128,7 +129,7 @@ fn compaction_on_tarn_makes_no_group_skip_a_record() {
             .ok_or(format!("{here:?}"))
     });
     commit(&dr, &topic, first, 3);
-    let report = failback(&tarn, "--all");
+    let report = failback(&tarn, "--all --copy-configs=false");
     let there = read(&target, &topic, 0, false);
     let expected = [content(&copied, 0), content(&here, 6)].concat();
     assert_same_content(&content(&there, 0), &expected, &topic);
@@ -154,11 +155,12 @@ fn kafkas_limits_stop_the_plan_with_a_remedy_and_its_conversions_do_not() {
     let records = json!([{"size": 5000}, {"value": "old", "timestamp": 1000}]);
     dr.produce(&topic, records, json!({}));
     alter(json!({"max.message.bytes": "2000", "message.timestamp.before.max.ms": "3600000"}));
-    rejected(&tarn, "--all", 1, "Raise max.message.bytes");
+    let arguments = "--all --copy-configs=false";
+    rejected(&tarn, arguments, 1, "Raise max.message.bytes");
     alter(json!({"max.message.bytes": "9000", "compression.type": "zstd"}));
-    rejected(&tarn, "--all", 1, "message.timestamp");
+    rejected(&tarn, arguments, 1, "message.timestamp");
     alter(json!({"message.timestamp.type": "LogAppendTime"}));
-    failback(&tarn, "--all");
+    cut_over(&tarn, arguments);
     let without_time = |cluster| {
         let records = read(cluster, &topic, 0, false).into_iter();
         Vec::from_iter(records.map(|it| it.1.split_once(':').unwrap().1.to_owned()))
@@ -181,9 +183,10 @@ fn expired_offsets_and_share_groups_are_reported() {
     committed(&dr, CHECKPOINTS, (&topic, 0));
     call_until(&mut client, 0, "AlterShareGroupOffsets", 0, request);
 
+    let here = read(&dr, &topic, 0, false);
     let report = failback(&tarn, "--all");
     assert_eq!(report["partitions"][0]["expiredOffsets"], 4);
-    let [here, there] = [&dr, &target].map(|it| read(it, &topic, 0, false));
+    let there = read(&target, &topic, 0, false);
     assert_same_content(&content(&there, 0), &content(&here, 4), &topic);
     assert_eq!(report["groups"][0]["outcome"], "shareGroup");
     assert_eq!(report["groups"][0]["kafkaOffset"], 3);

@@ -9,6 +9,7 @@ use tarn_tests::ports::free_port;
 use tarn_tests::raw::RawClient;
 use tarn_tests::settings::Settings;
 
+use super::guards::failed_over;
 use super::*;
 use crate::fixture::{
     assert_same_bytes, leave_open, mirrored, open_transactional, sample_topic, three_transactions,
@@ -66,17 +67,18 @@ fn two_round_trips(kafka: &Kafka) {
     super::round_trip::write_every_kind(&dr, &topic);
     commit(&dr, &topic, first, 125);
 
-    let plan = failback(&tarn, "--all --keep-offsets --dry-run");
+    let all = format!("--all --skip-lost {topic}");
+    let plan = failback(&tarn, &format!("{all} --keep-offsets --dry-run"));
     let markers = plan["padding"]["markers"].as_i64().unwrap();
     assert_eq!(plan["padding"]["firstMarkers"], json!([]));
     let announced = plan["plan"]["appends"][0]["markers"].as_i64();
     assert!(announced >= Some(markers), "{plan:#}");
     assert_planned(&plan, "reconfigures", "grow it from 2 to 4 partitions");
     let limited =
-        |limit| format!("--all --keep-offsets --max-batch-bytes 50000 --max-padding {limit}");
+        |limit| format!("{all} --keep-offsets --max-batch-bytes 50000 --max-padding {limit}");
     rejected(&tarn, &limited(markers - 1), 1, "exceeds --max-padding");
     assert_eq!(target.end_offset(&topic, 0), 19);
-    let report = failback(&tarn, &limited(markers));
+    let report = copy(&tarn, &limited(markers));
     let mut written = 0;
     for (partition, offset) in [(0, 19), (1, 0), (2, 0), (3, 0)] {
         assert_kept(&dr, &target, (&topic, partition), offset);
@@ -85,31 +87,27 @@ fn two_round_trips(kafka: &Kafka) {
         written += offsets["markers"].as_i64().unwrap();
     }
     assert_eq!(written, markers);
-    assert_eq!(committed(&target, &topic, first), 125);
     late_markers_are_rejected(kafka, &topic);
 
     // The choice outlasts the checkpoint, and the copy waits for an open transaction.
     commit(&dr, CHECKPOINTS, first, 0);
     leave_open(&dr, &topic, &topic, 2);
     dr.produce_many(&topic, 1, 2, 10, json!({}));
-    rejected(
-        &tarn,
-        "--all --deadline 500ms",
-        2,
-        "The deadline has passed",
-    );
+    let impatient = format!("{all} --deadline 500ms");
+    rejected(&tarn, &impatient, 2, "The deadline has passed");
     dr.call("txn_abort", json!({"name": topic}));
     dr.call("producer_close", json!({"name": topic}));
-    assert!(text(&tarn, "--all").contains("stored positions stay valid"));
+    cut_over(&tarn, &all);
     assert_kept(&dr, &target, first, 19);
-    failback(&tarn, "--all --resume-mirroring");
+    assert_eq!(committed(&target, &topic, first), 125);
+    assert!(text(&tarn, &all).contains("stored positions stay valid"));
     tarn.await_caught_up(&target, &topic, 4, SOON);
     assert_same_bytes(kafka, &tarn, &topic, 0);
 
     run(&tarn, "failover m --all --consistent=false --yes");
     three_transactions(&dr, &topic, &topic);
     assert_eq!(failback(&tarn, "--all --dry-run")["padding"], Value::Null);
-    failback(&tarn, "--all --keep-offsets");
+    cut_over(&tarn, "--all --keep-offsets");
     assert_kept(&dr, &target, first, 19);
 }
 
@@ -197,10 +195,10 @@ fn compaction_retention_and_new_topics_are_padded_and_tables_reconciled() {
         is_compacted.then_some(here).ok_or("no holes".into())
     });
 
-    let report = failback(
-        &tarn,
-        "--all --keep-offsets --copy-new-topics --reconcile-tables",
-    );
+    let arguments =
+        "--all --keep-offsets --copy-new-topics --reconcile-tables --copy-configs=false";
+    let report = failback(&tarn, &format!("{arguments} --dry-run"));
+    cut_over(&tarn, arguments);
     assert_eq!(
         report["padding"]["firstMarkers"],
         json!([emptied, new, table])
@@ -217,7 +215,7 @@ fn compaction_retention_and_new_topics_are_padded_and_tables_reconciled() {
 }
 
 #[test]
-fn offsets_that_cannot_be_equal_are_named_and_the_choice_can_be_withdrawn() {
+fn offsets_that_cannot_be_equal_are_named() {
     let kafka = Kafka::shared();
     let topic = sample_topic(kafka, "reused", 1, 10);
     let first = (topic.as_str(), 0);
@@ -230,30 +228,35 @@ fn offsets_that_cannot_be_equal_are_named_and_the_choice_can_be_withdrawn() {
     target.produce_many(&topic, 1, start as u32 - 10 + 2, 10, json!({}));
     three_transactions(&dr, &topic, &topic);
     commit(&dr, &topic, first, start + 1);
-    for arguments in ["--all --keep-offsets --dry-run", "--all --keep-offsets"] {
-        let output = text(&tarn, arguments);
-        assert!(
-            output.contains(&format!("can repeat records in: {topic}-0")),
-            "{output}"
-        );
-        assert!(!output.contains("stay valid"), "{output}");
-    }
-    let offsets = &failback(&tarn, "--all")["partitions"][0]["offsets"];
+    let arguments = format!("--all --keep-offsets --skip-lost {topic}");
+    let plan = text(&tarn, &format!("{arguments} --dry-run"));
+    let offsets = &copy(&tarn, &arguments)["partitions"][0]["offsets"];
     assert_eq!(
         [&offsets["higherRecords"], &offsets["equalFrom"]],
         [3, start + 5]
     );
     assert_kept(&dr, &target, first, start + 5);
+    for output in [plan, text(&tarn, &arguments)] {
+        let warning = format!("can repeat records in: {topic}-0");
+        assert!(output.contains(&warning), "{output}");
+        assert!(!output.contains("stay valid"), "{output}");
+    }
     assert_eq!(committed(&target, &topic, first), start + 3);
+}
 
-    three_transactions(&dr, &topic, &topic);
-    for arguments in ["--all --keep-offsets=false", "--all"] {
-        assert!(text(&tarn, arguments).contains("First delete the Kafka Streams state"));
+#[test]
+fn the_choice_to_keep_offsets_can_be_withdrawn_but_not_made_again() {
+    let (tarn, topic) = failed_over(Kafka::shared());
+    let dr = tarn.cluster();
+    for arguments in ["--all --keep-offsets", "--all --keep-offsets=false"] {
+        three_transactions(&dr, &topic, &topic);
+        copy(&tarn, arguments);
     }
     for _ in 0..2 {
         rejected(&tarn, "--all --keep-offsets", 1, "cannot be kept");
-        commit(&dr, CHECKPOINTS, first, 0);
+        commit(&dr, CHECKPOINTS, (&topic, 0), 0);
     }
+    assert!(text(&tarn, "--all").contains("First delete the Kafka Streams state"));
 }
 
 #[test]
@@ -266,8 +269,8 @@ fn a_log_that_ends_with_its_gap_is_failed_back() {
         "config m --set mirror.failover.offset.gap.immediate.topics=.*",
     );
     run(&tarn, "failover m --all --yes --offset-gap 100");
-    failback(&tarn, &format!("{plain} --deadline 60s"));
-    failback(&tarn, &format!("{padded} --keep-offsets"));
+    cut_over(&tarn, &format!("{plain} --keep-offsets=false"));
+    cut_over(&tarn, &format!("{padded} --keep-offsets"));
     assert!(text(&tarn, "--all").contains(&format!("without --keep-offsets ({plain})")));
     assert_eq!(
         [&padded, &plain].map(|topic| kafka.cluster().end_offset(topic, 0)),
@@ -307,9 +310,9 @@ fn the_plan_says_that_a_distant_copy_cannot_catch_up() {
         let plan = text(&tarn, &format!("{arguments} --dry-run"));
         assert!(name == "near" || plan.contains("cannot catch up"), "{plan}");
         let began = Instant::now();
-        let result = text(&tarn, &arguments);
+        cut_over(&tarn, &arguments);
         let rate = f64::from(TRANSACTIONS) / began.elapsed().as_secs_f64();
-        println!("{plan}{result}{name}: {rate:.1} transactions a second");
+        println!("{plan}{name}: {rate:.1} transactions a second");
         assert_kept(&dr, &kafka.cluster(), (&topic, 0), 0);
     }
 }

@@ -5,6 +5,7 @@ use tarn_tests::driver::Cluster;
 use tarn_tests::kafka::Kafka;
 use tarn_tests::tarn::Tarn;
 
+use super::stages::assert_rejects_writes;
 use super::*;
 use crate::fixture::{
     all_codecs, assert_same_bytes, headers_and_nulls, leave_open, mirrored, open_transactional,
@@ -78,7 +79,8 @@ pub(super) fn round_trip(kafka: &Kafka) {
     commit(&dr, &further, first, 4);
     commit(&target, &further, first, 16);
 
-    let plan = failback(&tarn, "--all --resume-mirroring --dry-run");
+    let arguments = format!("--all --skip-lost {topic}");
+    let plan = failback(&tarn, &format!("{arguments} --dry-run"));
     let only = [
         "kafkaOnlyRecords",
         "kafkaOnlyFrom",
@@ -92,18 +94,19 @@ pub(super) fn round_trip(kafka: &Kafka) {
     assert_eq!(plan["created"], json!([topic]));
     assert_eq!(target.end_offset(&topic, 0), 19);
     assert_eq!(committed(&dr, CHECKPOINTS, first), -1);
-    run_at(&tarn.bootstrap(), "failback m --all", 1);
+    let unconfirmed = run_at(&tarn.bootstrap(), &format!("failback m {arguments}"), 1);
+    assert_eq!(unconfirmed["error"]["kind"], "notConfirmed");
 
-    let report = failback(&tarn, "--all");
-    assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
-    let assert_copied = || {
-        for (partition, start, copy_start) in [(0, 13, 19), (1, 10, 10), (2, 0, 0), (3, 0, 0)] {
-            let here = read(&dr, &topic, partition, true);
-            let there = read(&target, &topic, partition, false);
-            assert_same_content(&content(&there, copy_start), &content(&here, start), &topic);
-        }
-    };
-    assert_copied();
+    let written = [0, 1, 2, 3].map(|partition| read(&dr, &topic, partition, true));
+    let copied = copy(&tarn, &arguments);
+    let report = failback(&tarn, &arguments);
+    assert_eq!([&report["verified"], &report["resumed"]], [true; 2]);
+    assert_eq!(report["partitions"], copied["partitions"]);
+    for (partition, start, copy_start) in [(0, 13, 19), (1, 10, 10), (2, 0, 0), (3, 0, 0)] {
+        let here = &written[partition as usize];
+        let there = read(&target, &topic, partition, false);
+        assert_same_content(&content(&there, copy_start), &content(here, start), &topic);
+    }
     let there = read(&target, &topic, 0, true);
     for (group, unread) in &groups {
         let unread = Vec::from_iter(unread.iter().map(String::as_str));
@@ -125,25 +128,16 @@ pub(super) fn round_trip(kafka: &Kafka) {
         );
     }
 
-    assert_eq!(failback(&tarn, "--all")["partitions"], report["partitions"]);
-    assert_copied();
-    resume_with_applications_on_kafka(kafka, &tarn, &topic, &groups[0].0);
+    is_the_standby_again(kafka, &tarn, &topic);
 }
 
-fn resume_with_applications_on_kafka(kafka: &Kafka, tarn: &Tarn, topic: &str, group: &str) {
-    let (target, running) = (kafka.cluster(), unique("running"));
-    leave_open(&target, topic, &running, 2);
-    commit(&target, group, (topic, 0), 100);
-    let report = failback(tarn, "--all --resume-mirroring");
-    assert_eq!(report["resumed"], true, "{report}");
-    target.call("txn_commit", json!({"name": running}));
-    target.call("producer_close", json!({"name": running}));
-    assert_eq!(committed(&target, group, (topic, 0)), 100);
+fn is_the_standby_again(kafka: &Kafka, tarn: &Tarn, topic: &str) {
+    let target = kafka.cluster();
     assert!(!has_consent(tarn));
     tarn.await_caught_up(&target, topic, 4, SOON);
     (0..4).for_each(|partition| assert_same_bytes(kafka, tarn, topic, partition));
     assert_eq!(committed(&tarn.cluster(), CHECKPOINTS, (topic, 0)), -1);
-    let again = failback(tarn, "--all --resume-mirroring");
+    let again = failback(tarn, "--all");
     assert_eq!(
         [&again["unchanged"], &again["topics"]],
         [&json!([topic]), &json!([])]
@@ -157,7 +151,7 @@ fn resume_with_applications_on_kafka(kafka: &Kafka, tarn: &Tarn, topic: &str, gr
     let end = target.end_offset(topic, 1);
     let record = json!([{"value": "second", "partition": 1}]);
     tarn.cluster().produce(topic, record, json!({}));
-    failback(tarn, "--all --resume-mirroring");
+    failback(tarn, "--all");
     assert_eq!(target.end_offset(topic, 1), end + 1);
 }
 
@@ -183,12 +177,7 @@ fn a_rebuilt_kafka_gets_the_topics_and_their_whole_logs() {
     rejected(&tarn, "--all", 1, "is Tarn, not Apache Kafka");
     rejected(&tarn, &to, 1, "is not the source of mirror m");
     source.kill();
-    rejected(
-        &tarn,
-        &format!("{to} --resume-mirroring"),
-        1,
-        "cannot resume",
-    );
+
     target.create_topic(&topic, 1, json!({}));
     target.produce_many(&topic, 1, 1, 10, json!({}));
     rejected(&tarn, &to, 1, "is not the topic that was mirrored");
@@ -206,6 +195,7 @@ fn a_rebuilt_kafka_gets_the_topics_and_their_whole_logs() {
         }
         assert_eq!(committed(&target, &topic, first), 7);
     }
+    assert_rejects_writes(&dr, &topic);
     let configs = target.call("topic_config", json!({"topic": topic}));
     assert!(configs.to_string().contains("777000000"), "{configs}");
 
@@ -258,7 +248,7 @@ fn what_a_consistent_failover_truncated_counts_as_records_that_only_kafka_has() 
     dr.produce_many(&ahead, 1, 10, 20, json!({}));
     let here = read(&dr, &ahead, 0, true);
 
-    let report = failback(&tarn, "--all --resume-mirroring");
+    let report = failback(&tarn, "--all");
     for row in report["partitions"].as_array().unwrap() {
         assert_eq!(row["kafkaOnlyRecords"], 4 - kept, "{report:#}");
     }

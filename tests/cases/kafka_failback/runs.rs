@@ -1,8 +1,10 @@
 //! A failback is a state of its mirror: one run at a time, in the status and in the history.
 
 use tarn_tests::kafka::Kafka;
+use tarn_tests::tarn::run_mirror;
 
 use super::guards::{failed_over, member};
+use super::stages::HeldFailback;
 use super::*;
 use crate::fixture::{leave_open, mirrored, sample_topic};
 
@@ -29,11 +31,12 @@ fn a_suspended_run_stops_when_another_has_resumed_mirroring() {
     target.produce_many(&topic, 1, 5, 30, json!({}));
     commit(&tarn.cluster(), &topic, (&topic, 0), 15);
     let consumer = member(&tarn.bootstrap(), &topic, &topic);
-    let mut leftover = start_failback(&tarn, "--all");
+    let arguments = format!("--all --skip-lost {topic}");
+    let mut leftover = start_failback(&tarn, &arguments);
     await_end(&target, &topic, 25);
     leftover.freeze(true);
     drop(consumer);
-    assert_eq!(failback(&tarn, "--all --resume-mirroring")["resumed"], true);
+    assert_eq!(failback(&tarn, &arguments)["resumed"], true);
     tarn.await_caught_up(&target, &topic, 1, SOON);
 
     leftover.freeze(false);
@@ -57,7 +60,7 @@ fn a_failback_is_in_the_status_and_the_history_and_is_no_split_brain() {
     let mut first = start_failback(&tarn, &topic);
     await_end(&target, &topic, 20);
     assert_eq!(notices(&tarn, "failback")[0]["item"], topic);
-    let mut second = start_failback(&tarn, &topic);
+    let second = HeldFailback::start(&tarn, &tarn.bootstrap(), &failback_line(&topic));
     assert_eq!(first.wait(SOON).unwrap().code(), Some(2));
     assert!(first.output().contains("a later run has taken over"));
     let stop = "Stop the applications on Tarn";
@@ -66,11 +69,11 @@ fn a_failback_is_in_the_status_and_the_history_and_is_no_split_brain() {
         status.contains(stop).then_some(()).ok_or(status)
     });
     wait::until(SOON * 2, stop, || {
-        let output = second.output();
+        let output = second.process.output();
         output.contains(stop).then_some(()).ok_or(output)
     });
     drop(consumer);
-    assert!(second.wait(SOON).unwrap().success(), "{}", second.output());
+    second.kill_after_cutover();
     await_events(&tarn, "failback", "copy verified by User:ANONYMOUS");
 
     // Applications write to both topics on Kafka, but only one has returned.
@@ -83,6 +86,7 @@ fn a_failback_is_in_the_status_and_the_history_and_is_no_split_brain() {
     let released = run(&tarn, &format!("failback m {topic} --release --yes"));
     assert_eq!(released["topics"], json!([topic]));
     await_events(&tarn, "failback", "released by");
+    tarn.cluster().produce_many(&topic, 1, 1, 10, json!({}));
 }
 
 #[test]
@@ -94,16 +98,13 @@ fn a_later_run_keeps_an_offset_that_was_reset_on_kafka() {
     for group in [&topic, &moving] {
         commit(&dr, group, first, 15);
     }
-    assert_eq!(
-        failback(&tarn, "--all")["groups"][0]["passesKafkaOnly"],
-        true
-    );
+    cut_over(&tarn, &format!("--all --skip-lost {topic}"));
     for group in [&topic, &moving] {
         assert_eq!(committed(&target, group, first), 20);
         commit(&target, group, first, 10);
     }
     commit(&dr, &moving, first, 16);
-    failback(&tarn, "--all --resume-mirroring");
+    failback(&tarn, "--all");
     assert_eq!(committed(&target, &topic, first), 10);
     assert_eq!(committed(&target, &moving, first), 21);
 }
@@ -118,18 +119,22 @@ fn a_group_passes_the_records_that_only_kafka_has_even_if_tarn_has_deleted_what_
     commit(&dr, &idle, first, 10);
     // As Kafka Streams purges a repartition topic.
     dr.call("delete_records", json!({"topic": topic, "before": 20}));
-    let report = failback(&tarn, "--all");
-    assert_eq!(report["partitions"][0]["copiedRecords"], 0);
+    let arguments = format!("--all --skip-lost {topic}");
+    let plan = failback(&tarn, &format!("{arguments} --dry-run"));
+    assert_eq!(plan["skippingGroups"], json!([topic]));
+    cut_over(&tarn, &arguments);
     let offsets = [&topic, &idle].map(|group| committed(&target, group, first));
     assert_eq!(offsets, [16, 10]);
-    for row in report["groups"].as_array().unwrap() {
-        let expected = [true, row["group"] == topic];
-        assert_eq!([&row["exact"], &row["passesKafkaOnly"]], expected, "{row}");
-    }
 
     // Tarn's log is empty and ends at 20, but Kafka's offsets below 20 are other records.
     target.produce_many(&topic, 1, 10, 40, json!({}));
-    failback(&tarn, "--all --resume-mirroring");
+    let report = failback(&tarn, &arguments);
+    assert_eq!(report["partitions"][0]["copiedRecords"], 0);
+    let groups = report["groups"].as_array().unwrap();
+    assert_eq!(
+        Vec::from_iter(groups.iter().map(|row| &row["exact"])),
+        [true; 2]
+    );
     tarn.await_caught_up(&target, &topic, 1, SOON);
     assert_eq!(read(&dr, &topic, 0, false), read(&target, &topic, 0, false));
 }
@@ -169,7 +174,8 @@ fn skipped_records_are_announced_before_the_copy_and_a_rebuilt_topic_has_none() 
     commit(&dr, &idle, first, 10);
     commit(&dr, &informed, first, 15);
     commit(&target, &informed, first, 15);
-    let plan = failback(&tarn, "--all --dry-run");
+    let arguments = format!("--all --skip-lost {topic}");
+    let plan = failback(&tarn, &format!("{arguments} --dry-run"));
     assert_eq!(plan["skippingGroups"], json!([topic]));
     let rows = plan["plan"]["groups"].as_array().unwrap();
     // Kafka has no offset of the first two groups, which may have expired after they had read.
@@ -182,16 +188,13 @@ fn skipped_records_are_announced_before_the_copy_and_a_rebuilt_topic_has_none() 
         let bounds = ["repeats", "skips", "skipsIfStarted"].map(|field| &row[field]);
         assert_eq!(bounds, expected, "{row}");
     }
-    let copy = command(&tarn.bootstrap(), &failback_line("--all"));
-    let output = process::run(copy, SOON * 6).unwrap();
-    for (text, words) in [
-        (&output.stderr, "lack lost input that was not replayed"),
-        (&output.stderr, "on Kafka twice"),
-        (&output.stdout, "To process the skipped records"),
-    ] {
-        assert!(text.contains(words), "{output:?}");
-        assert!(!text.contains("delete the topics"), "{output:?}");
+    let line = failback_line(&format!("{arguments} --dry-run"));
+    let text = run_mirror(&tarn.bootstrap(), &line).stdout;
+    for words in ["lack lost input that was not replayed", "on Kafka twice"] {
+        assert!(text.contains(words), "{text}");
     }
+    assert!(!text.contains("delete the topics"), "{text}");
+    cut_over(&tarn, &arguments);
 
     delete_with_offsets(&target, &topic);
     assert_eq!(failback(&tarn, "--all")["skippingGroups"], json!([]));
@@ -212,6 +215,6 @@ fn an_offset_gap_does_not_rewind_the_groups_of_a_rebuilt_topic() {
     commit(&dr, &topic, first, 5);
     commit(&target, &topic, first, 5);
     delete_with_offsets(&target, &topic);
-    failback(&tarn, "--all");
+    failback(&tarn, "--all --keep-offsets=false");
     assert_eq!(committed(&target, &topic, first), 3);
 }

@@ -38,14 +38,6 @@ pub(super) fn exported(tarn: &Cluster, topic: &str, partition: i32) -> Vec<i64> 
     )
 }
 
-/// Returns once Kafka has the marker.
-pub(super) fn end_transaction(kafka: &Cluster, topic: &str, name: &str, operation: &str) {
-    let end = kafka.end_offset(topic, 0);
-    kafka.call(operation, json!({"name": name}));
-    kafka.call("producer_close", json!({"name": name}));
-    await_end(kafka, topic, end + 1);
-}
-
 fn idempotent_batch(sequence: i32) -> bytes::Bytes {
     let writer = Writer {
         producer_id: 9_000_000,
@@ -147,14 +139,16 @@ fn exactly_the_lost_records_are_saved_and_outlast_a_restart_and_a_failback() {
         tarn.kill();
         tarn.restart();
     });
-    let plan = command(&tarn.bootstrap(), &failback_line("--all --dry-run"));
+    let arguments = "--all --keep-offsets=false --copy-new-topics=false";
+    let preview = failback_line(&format!("{arguments} --dry-run"));
+    let plan = command(&tarn.bootstrap(), &preview);
     let plan = process::run(plan, SOON).unwrap();
     assert!(plan.stdout.contains("on Kafka twice: up to"), "{plan:?}");
-    failback(&tarn, "--all");
+    cut_over(&tarn, arguments);
     kafka.produce_many(&topic, 3, 9, 10, json!({}));
     assert_eq!(run(&tarn, SALVAGE)["newRecords"], 0);
     let before = exported(&tarn.cluster(), &topic, 0);
-    failback(&tarn, "--all --resume-mirroring");
+    failback(&tarn, arguments);
     assert_eq!(exported(&tarn.cluster(), &topic, 0), before);
 }
 

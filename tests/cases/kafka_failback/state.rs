@@ -64,17 +64,39 @@ fn changes_return_with_consent(kafka: &Kafka) {
     let filters = json!({"Filters": [acls_of("revoked")]});
     call_until(&mut on_tarn, 0, "DeleteAcls", 3, filters);
 
-    for arguments in ["--all --dry-run", "--all"] {
-        rejected(&tarn, arguments, 1, "Kafka would remove the copied records");
+    changes_need_a_choice(&tarn, &topic, &new);
+    assert_eq!(target.end_offset(&topic, 0), 10);
+    changes_are_copied(kafka, &tarn, &topic, &new);
+
+    // In the next outage, the operator keeps Kafka's ACLs.
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+    dr.call("delete_topic", json!({"topic": new}));
+    run(&tarn, "failover m --all --yes");
+    grant(&mut on_tarn, "temporary", &["allow write topic t*"]);
+    await_acls(tarn.port(), "temporary", 1);
+    open_choices(&tarn, "--all", &["acls t"]);
+    let report = failback(&tarn, "--all --copy-acls=false");
+    assert_eq!(left_behind(&report), ["acl t"]);
+    await_acls(kafka.port(), "temporary", 0);
+}
+
+fn changes_need_a_choice(tarn: &Tarn, topic: &str, new: &str) {
+    let open = [format!("newTopics {new}"), format!("configs {topic}")];
+    open_choices(tarn, "--all", &[&open[0], &open[1], "acls t"]);
+    let leaving = "--all --copy-new-topics=false --copy-configs=false --copy-acls=false";
+    for arguments in [leaving, &format!("{leaving} --dry-run")] {
+        rejected(tarn, arguments, 1, "Kafka would remove the copied records");
     }
-    let plan = failback(&tarn, "--all --accept-removal --dry-run");
+    let plan = failback(tarn, &format!("{leaving} --accept-removal --dry-run"));
     let [topic_item, config_item] = [format!("topic {new}"), format!("config {topic}")];
     assert_eq!(
         left_behind(&plan),
         [&topic_item, &config_item, "acl t", "acl t"]
     );
-    assert_eq!(target.end_offset(&topic, 0), 10);
+}
 
+fn changes_are_copied(kafka: &Kafka, tarn: &Tarn, topic: &str, new: &str) {
+    let (target, dr) = (kafka.cluster(), tarn.cluster());
     let consent = "--all --copy-new-topics --copy-configs --copy-acls";
     let preview = failback_line(&format!("{consent} --full --dry-run"));
     let plan = run_mirror(&tarn.bootstrap(), &preview).stdout;
@@ -88,23 +110,22 @@ fn changes_return_with_consent(kafka: &Kafka) {
     ] {
         assert!(plan.contains(&line), "{line}: {plan}");
     }
-    for changes in [3, 0] {
-        let report = failback(&tarn, consent);
-        assert_eq!(left_behind(&report), [""; 0]);
-        assert_eq!(report["changes"].as_array().unwrap().len(), changes);
-        await_acls(kafka.port(), "granted", 1);
-        await_acls(kafka.port(), "revoked", 0);
+    let plan = failback(tarn, &format!("{consent} --dry-run"));
+    assert_eq!(left_behind(&plan), [""; 0]);
+    assert_eq!(plan["changes"].as_array().unwrap().len(), 3);
+    cut_over(tarn, consent);
+    for (user, count) in [("granted", 1), ("revoked", 0), ("kept", 1)] {
+        await_acls(kafka.port(), user, count);
     }
-    await_acls(kafka.port(), "kept", 1);
-    assert_eq!(config(&target, &topic, "retention.ms"), "-1");
-    assert_eq!(config(&target, &new, "segment.ms"), "777000");
-    for (name, partition) in [(&topic, 0), (&new, 0), (&new, 1)] {
+    assert_eq!(config(&target, topic, "retention.ms"), "-1");
+    assert_eq!(config(&target, new, "segment.ms"), "777000");
+    for (name, partition) in [(topic, 0), (new, 0), (new, 1)] {
         let [here, there] = [&dr, &target].map(|cluster| read(cluster, name, partition, false));
         assert_eq!(here, there);
     }
-    assert_eq!(committed(&target, &new, (&new, 1)), 2);
-    let report = failback(&tarn, "--all --resume-mirroring");
-    assert_eq!(left_behind(&report), [topic_item]);
+    assert_eq!(committed(&target, new, (new, 1)), 2);
+    let report = failback(tarn, consent);
+    assert_eq!([&report["changes"], &report["leftBehind"]], [&json!([]); 2]);
 }
 
 /// Kafka has forgotten the producer of old records, and appends their batch a second time.
@@ -113,7 +134,7 @@ fn a_duplicate_is_reported_and_passed(kafka: &Kafka, tarn: &Tarn) {
     target.create_topic(&topic, 1, json!({}));
     mirror_and_fail_over(&target, tarn, &topic, 1);
     produce_old(&dr, &topic, 3, 2 * DAY_MS);
-    failback(tarn, &topic);
+    copy(tarn, &topic);
     let batch = segments::batches(&kafka.partition_dir(&topic, 0)).unwrap();
     let mut client = RawClient::connect(kafka.port()).unwrap();
     wait::until(SOON, "Kafka appends the batch again", || {
@@ -123,7 +144,7 @@ fn a_duplicate_is_reported_and_passed(kafka: &Kafka, tarn: &Tarn) {
     });
     dr.produce_many(&topic, 1, 2, 10, json!({}));
     for _ in 0..2 {
-        let report = failback(tarn, &topic);
+        let report = copy(tarn, &topic);
         let figures = ["copiedRecords", "duplicateRecords"];
         assert_eq!(figures.map(|it| &report["partitions"][0][it]), [5, 3]);
         assert_eq!(target.end_offset(&topic, 0), 8);
@@ -137,7 +158,7 @@ fn a_dry_run_checks_the_retention_of_an_added_partition(kafka: &Kafka, tarn: &Ta
     mirror_and_fail_over(&kafka.cluster(), tarn, &topic, 1);
     set(&dr, &topic, "retention.ms", -1);
     add_second_partition(&dr, &topic);
-    let preview = format!("{topic} --dry-run");
+    let preview = format!("{topic} --copy-configs=false --dry-run");
     let changes = failback(tarn, &preview)["plan"]["reconfigures"].take();
     assert_eq!(changes[0]["detail"], "grow it from 1 to 2 partitions");
 
@@ -168,12 +189,12 @@ fn batches_fit_the_quotas_of_consumers(kafka: &Kafka, tarn: &Tarn) {
     };
     let props = json!({"batch.size": "64000", "linger.ms": "100"});
     dr.produce_many(&topic, 1, 1_000, 1_000, props.clone());
-    failback(tarn, &format!("{topic} --max-batch-bytes 50000"));
+    copy(tarn, &format!("{topic} --max-batch-bytes 50000"));
     assert!((25_000..=50_000).contains(&largest_batch(0)));
 
     set_consumer_quota(kafka, "client-id", "runaway", 1_024.0);
     dr.produce_many(&topic, 1, 1_000, 1_000, props.clone());
-    let report = failback(tarn, &topic);
+    let report = copy(tarn, &topic);
     assert!(largest_batch(1_000) > 500_000);
     let ignored = json!([{"entity": "client-id runaway", "bytesPerSecond": 1_024}]);
     assert_eq!(report["batchLimit"]["ignoredQuotas"], ignored);
@@ -269,7 +290,7 @@ fn padding_needs_a_permission_on_the_cluster(kafka: &Kafka, tarn: &Tarn, listene
     assert_eq!(target.end_offset(&topic, 0), 0);
     grant(&mut admin, "copier", &["allow alter cluster"]);
     await_acls(kafka.port(), "copier", 2);
-    failback(tarn, &arguments);
+    cut_over(tarn, &arguments);
     super::offsets::assert_kept(&tarn.cluster(), &target, (&topic, 0), 0);
 }
 

@@ -68,24 +68,18 @@ fn tombstones_are_kept_for_the_failback_and_a_missing_one_is_found() {
         (left == 0).then_some(()).ok_or(left.to_string())
     });
     assert_eq!(tombstones(&dr, &held), 1);
-    for arguments in ["--all --dry-run", "--all"] {
-        let report = failback(&tarn, arguments);
-        assert_eq!(left_behind(&report), [format!("table {released}")]);
-    }
-    assert_eq!(table(&target, &held), table(&dr, &held));
-    assert_eq!(table(&target, &released).len(), 3);
+    open_choices(&tarn, "--all", &[&format!("tables {released}")]);
 
+    let expected = [&held, &released].map(|topic| table(&dr, topic));
     let report = failback(&tarn, "--all --reconcile-tables");
-    assert_eq!(left_behind(&report), [""; 0]);
-    assert_eq!(table(&target, &released), table(&dr, &released));
+    let reconciled = [0, 1].map(|index| &report["partitions"][index]["reconciledKeys"]);
+    assert_eq!(reconciled, [0, 1]);
+    assert_eq!([&held, &released].map(|it| table(&target, it)), expected);
     assert_eq!(table(&target, &released).len(), 2);
 }
 
-/// In [`two_histories`], Kafka accepts a value of key a after the failover.
-const SUPERSEDING: &str = "--all --accept-removal";
-
 /// Only Kafka has a transfer from a to b, a new key and a deletion. On Tarn, a pays c.
-fn two_histories(kafka: &Kafka) -> (Tarn, String) {
+pub(super) fn two_histories(kafka: &Kafka) -> (Tarn, String) {
     let (target, tarn, topic) = (kafka.cluster(), Tarn::start(), unique("balances"));
     target.create_topic(&topic, 1, json!({"cleanup.policy": "compact"}));
     put(&target, &topic, "a=100 b=100 c=100 d=100");
@@ -108,73 +102,51 @@ fn keys_that_only_kafka_has_changed_get_tarns_values() {
     assert_eq!(target.end_offset(&topic, 0), 8);
 
     for _ in 0..2 {
-        let report = failback(&tarn, "--all --reconcile-tables");
-        let figures = ["reconciledKeys", "differingKeys", "kafkaOnlyRecords"];
-        assert_eq!(figures.map(|it| &report["partitions"][0][it]), [3, 0, 4]);
+        cut_over(&tarn, "--all --reconcile-tables");
         assert_eq!(table(&target, &topic), expected);
         assert_eq!(target.end_offset(&topic, 0), 13);
     }
 
     // The applications have moved, and their values stay.
     put(&target, &topic, "b=1");
-    failback(&tarn, "--all --reconcile-tables --resume-mirroring");
+    let report = failback(&tarn, "--all --reconcile-tables");
+    let figures = ["reconciledKeys", "kafkaOnlyRecords"];
+    assert_eq!(figures.map(|it| &report["partitions"][0][it]), [3, 4]);
     assert_eq!(target.end_offset(&topic, 0), 14);
 }
 
 #[test]
-fn tables_that_differ_are_a_choice_with_their_key_count() {
-    const CHOICE: &str = "3 keys have another value on Kafka than on Tarn. Choose before";
+fn no_printed_command_replaces_values_that_kafka_has_accepted_since_the_failover() {
     let kafka = Kafka::shared();
     let ((tarn, topic), target) = (two_histories(kafka), kafka.cluster());
-    let copy = command(&tarn.bootstrap(), &failback_line(SUPERSEDING));
-    let result = process::run(copy, SOON * 6).unwrap().stdout;
-    let (before_choice, after_choice) = result.split_once(CHOICE).expect(&result);
-    let before_choice = before_choice.to_lowercase();
-    assert!(
-        !before_choice.contains("start the applications"),
-        "{result}"
-    );
-    assert!(after_choice.contains("After you have chosen"), "{result}");
-
-    let verdict = wait::until(SOON, "the status has the count", || {
-        let verdict = run(&tarn, "status m")["mirrors"][0]["verdict"].take();
-        match verdict["advice"].as_str().unwrap().contains(CHOICE) {
-            true => Ok(verdict),
-            false => Err(verdict.to_string()),
-        }
-    });
     let values = table(&target, &topic);
-    let advised = verdict["action"]["command"].as_str().unwrap();
-    let line = advised.strip_prefix("tarn mirror ").unwrap();
-    let plan = run(&tarn, &format!("{line} --yes"));
-    assert_eq!(plan["partitions"][0]["differingKeys"], 3);
-    assert_eq!(table(&target, &topic), values);
+    let open = format!("tables {topic}");
+    open_choices(&tarn, "--all --accept-removal", &[&open]);
+    let report = open_choices(&tarn, "--all", &[&open]);
+    assert_eq!(answers(&report).len(), 1, "{report:#}");
+
+    let report = answer(&tarn, &report, "--reconcile-tables=false");
+    assert_eq!(report["resumption"]["uncopiedRecords"], 2);
+    assert_eq!(target.end_offset(&topic, 0), 8);
+    tarn.await_caught_up(&target, &topic, 1, SOON);
+    assert_eq!(table(&tarn.cluster(), &topic), values);
+    let saved = shell(&tarn, "tarn mirror truncated export m").stdout;
+    let value = |line: &str| line.parse::<Value>().unwrap()["value"].take();
+    assert_eq!(Vec::from_iter(saved.lines().map(value)), ["95", "105"]);
 }
 
 #[test]
 fn a_table_is_not_reconciled_once_applications_write_to_it_on_kafka() {
     let kafka = Kafka::shared();
     let ((tarn, topic), target) = (two_histories(kafka), kafka.cluster());
-    let named = [format!("table {topic}")];
-    let report = failback(&tarn, SUPERSEDING);
-    assert_eq!(left_behind(&report), named);
-    assert_planned(&report, "replaces", "the copy supersedes Kafka's value of");
-    // Key a has Tarn's value too, and not only key c.
-    let on_tarn = table(&tarn.cluster(), &topic);
-    let mut equal = table(&target, &topic);
-    equal.retain(|key, value| on_tarn.get(key) == Some(&*value));
-    assert_eq!(equal.len(), 2, "{equal:?}");
+    let keeping = "--all --reconcile-tables=false";
+    cut_over(&tarn, keeping);
     put(&target, &topic, "b=1");
-    wait::until(SOON, "the status no longer offers the choice", || {
-        let verdict = run(&tarn, "status m")["mirrors"][0]["verdict"].take();
-        let is_over = verdict["diagnosis"] == "failedBack";
-        is_over.then_some(()).ok_or(verdict.to_string())
-    });
     let reconciling = "--all --reconcile-tables";
     rejected(&tarn, reconciling, 1, "cannot be reconciled");
     // Also if the checkpoint is lost.
     commit(&tarn.cluster(), CHECKPOINTS, (&topic, 0), 0);
     rejected(&tarn, reconciling, 1, "cannot be reconciled");
-    assert_eq!(left_behind(&failback(&tarn, "--all")), named);
-    assert_eq!(target.end_offset(&topic, 0), 11);
+    assert_eq!(failback(&tarn, keeping)["resumed"], true);
+    assert_eq!(target.end_offset(&topic, 0), 9);
 }

@@ -32,7 +32,7 @@ fn a_setup_reports_what_is_missing_and_the_commands_obey_its_configs() {
     set_up(&standby, &settings.bootstrap("USERS"));
     promote_without_a_user(&standby);
     fail_over_without_a_point(&standby, &source);
-    fail_back_as_a_reader(&standby);
+    fail_back_with_every_permission(&standby);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn fail_over_without_a_point(standby: &Standby, source: &Tarn) {
     standby.exits(0, rest);
 }
 
-fn fail_back_as_a_reader(standby: &Standby) {
+fn fail_back_with_every_permission(standby: &Standby) {
     let acls = [
         "allow describe mirror prod",
         "allow describe_configs mirror prod",
@@ -190,8 +190,8 @@ fn fail_back_as_a_reader(standby: &Standby) {
         .tarn
         .cluster()
         .produce_many("c", 1, 3, 10, json!({}));
-    let failback = "tarn mirror failback prod c --yes --quiet-period 100ms \
-                    --to-command-config source-admin.properties --json";
+    let failback = "tarn mirror failback prod c --yes --quiet-period 100ms --copy-acls=false \
+                    --to-command-config source-admin.properties";
     let owner = add_user(
         standby,
         "owner",
@@ -202,29 +202,18 @@ fn fail_back_as_a_reader(standby: &Standby) {
         assert!(output.stderr.contains(words), "{line}: {output:?}");
     };
     let release = "tarn mirror failback prod c --release --dry-run";
-    let resumption = "--resume-mirroring --to-command-config source-admin.properties";
-    let resume = format!("tarn mirror failback prod c {resumption}");
-    let to_resume = "on Tarn: ALTER_CONFIGS on topic c, DELETE on group tarn-failback-prod";
+
+    let to_finish = "on Tarn: ALTER_CONFIGS on topic c, DELETE on group tarn-failback-prod";
     is_denied(release, &reader, "needs ALTER on mirror prod");
     is_denied(release, &owner, "on Tarn: ALTER_CONFIGS on topic c");
     standby.exits(0, release);
-    let dry_run = format!("{resume} --dry-run");
-    is_denied(&dry_run, &reader, "needs ALTER on mirror prod");
-    is_denied(&dry_run, &owner, to_resume);
-    let output = standby.exits(0, &format!("{failback} {reader}"));
-    assert!(output.stderr.contains("Without ALTER on mirror prod"));
-    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    for line in [failback, &format!("{failback} --dry-run")] {
+        is_denied(line, &reader, "needs ALTER on mirror prod");
+        is_denied(line, &owner, to_finish);
+    }
+    let plan = standby.json(0, &format!("{failback} --dry-run"));
+    assert_eq!(plan["partitions"][0]["copiedRecords"], 0);
+    let report = standby.json(0, failback);
     assert_eq!(report["partitions"][0]["copiedRecords"], 3);
-    let situation = standby.verdict()["situation"].take();
-    assert!(
-        situation == "failedOver" || situation == "splitBrain",
-        "{situation}"
-    );
-    standby.exits(0, failback);
-    assert_eq!(standby.verdict()["situation"], "failedBack");
-    is_denied(
-        &format!("{resume} --yes"),
-        &owner,
-        "leave out --resume-mirroring",
-    );
+    assert_eq!(report["resumed"], true);
 }

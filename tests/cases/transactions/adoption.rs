@@ -15,6 +15,7 @@ use super::protocol::Raw;
 use super::{SETTINGS, await_stable, committed};
 use crate::cluster::kills::number_of;
 use crate::fixture::{SOON, sample_topic, unique};
+use crate::kafka_failback::stages::kill_after_cutover;
 use crate::subcommands::{fails, json, shell, text};
 
 /// INVALID_PRODUCER_ID_MAPPING. Flink skips a transaction that gets PRODUCER_FENCED or
@@ -248,14 +249,12 @@ fn a_prepared_transaction_is_committed_on_tarn_and_returns_to_kafka() {
         assert_eq!(raw.end(3, false), 0);
     }
     await_stable(&source, &topic, 0);
-    for _ in 0..2 {
-        text(
-            &tarn,
-            &format!("failback m {topic} --quiet-period 0s --yes"),
-        );
-        let on_kafka = committed(&kafka.bootstrap(), &topic, 0);
-        assert_eq!(on_kafka, [&[format!("{second}-1")], &values[..]].concat());
-    }
+    // The second run must not copy the transaction again.
+    let failback = format!("failback m {topic} --quiet-period 0s --yes");
+    kill_after_cutover(&tarn, &failback);
+    text(&tarn, &failback);
+    let on_kafka = committed(&kafka.bootstrap(), &topic, 0);
+    assert_eq!(on_kafka, [&[format!("{second}-1")], &values[..]].concat());
 }
 
 #[test]

@@ -15,8 +15,9 @@ use super::adoption::{CONSISTENT, PLAIN, await_preview, mirror, prepare};
 use super::protocol::Raw;
 use super::{await_stable, committed};
 use crate::fixture::{SOON, open_transactional, sample_topic, unique};
+use crate::kafka_failback::stages::kill_after_cutover;
 use crate::security::acls::call_until;
-use crate::subcommands::{json, shell, text};
+use crate::subcommands::{fails, json, shell, text};
 
 const FAILBACK: &str = "failback m --all --quiet-period 0s --yes";
 const TWO_HOURS_MS: i64 = 7_200_000;
@@ -66,13 +67,11 @@ fn expire(cluster: &Cluster, topic: &str) {
 fn results(report: &Value, topics: &[String], group: &str) -> Vec<String> {
     let kafka = Kafka::shared();
     let describe = |topic: &String| {
-        let [partition, translation] = ["partitions", "groups"].map(|table| {
-            let mut rows = report[table].as_array().unwrap().iter();
-            rows.find(|row| row["topic"] == *topic).unwrap()
-        });
+        let mut rows = report["partitions"].as_array().unwrap().iter();
+        let partition = rows.find(|row| row["topic"] == *topic).unwrap();
         let (offset, metadata) = fetch_offset(kafka.port(), (group, topic));
         let transaction = &partition["spanningTransactions"][0];
-        assert_eq!(translation["exact"], true, "{translation}");
+
         format!(
             "{}/{}: has {}, {} only there, group at {offset}{metadata}",
             transaction["onTarn"].as_str().unwrap_or("-"),
@@ -142,7 +141,11 @@ fn a_failback_follows_both_outcomes_of_each_transaction() {
     expire(&standby, deleted);
     tarn.stop();
     tarn.restart();
-    let report = thread::scope(|scope| {
+    // Only there does the group pass a record that only Kafka has.
+    let choices = fails(&tarn, FAILBACK, (1, "rejected"))["choices"].take();
+    assert_eq!(choices[0]["names"], json!([mixed]), "{choices}");
+    let failback = format!("{FAILBACK} --skip-lost {mixed}");
+    thread::scope(|scope| {
         let port = tarn.port();
         let job = &job;
         // One transaction ends on Tarn while the command runs.
@@ -155,12 +158,10 @@ fn a_failback_follows_both_outcomes_of_each_transaction() {
             });
             Raw::init(port, &format!("{job}-3-1"), late);
         });
-        json(&tarn, FAILBACK)
+        kill_after_cutover(&tarn, &failback);
     });
+    let report = json(&tarn, &format!("{FAILBACK} --dry-run"));
     assert_eq!(results(&report, &topics, &job), EXPECTED);
-    for row in report["groups"].as_array().unwrap() {
-        assert_eq!(row["passesKafkaOnly"], row["topic"] == *mixed, "{row}");
-    }
     fail_back_again(&tarn, &topics, &job);
 }
 
@@ -178,12 +179,14 @@ fn fail_back_again(tarn: &Tarn, topics: &[String; 8], job: &str) {
     commit_offset(kafka.port(), (job, adopted), 0, "");
     commit_offset(tarn.port(), (key.0, expired), 0, "");
     expire(&tarn.cluster(), both);
-    let result = text(tarn, FAILBACK);
-    let warning = format!("groups can miss or repeat their records in: {both}-0\n");
-    assert!(result.contains(&warning), "{result}");
+    let plan = text(tarn, &format!("{FAILBACK} --dry-run"));
+    let warning = format!("groups can miss or repeat their records in: {both}-0.\n");
+    assert!(plan.contains(&warning), "{plan}");
     let mut expected = EXPECTED;
     expected[2] = "removed/committed: has 1, 0 only there, group at 1";
-    let report = json(tarn, &format!("{FAILBACK} --resume-mirroring"));
+    let report = json(tarn, FAILBACK);
+    let groups = report["groups"].as_array().unwrap().iter();
+    assert_eq!(Vec::from_iter(groups.map(|row| &row["exact"])), [true; 8]);
     assert_eq!(results(&report, topics, job), expected);
     for topic in [adopted, late, mixed] {
         tarn.await_caught_up(&kafka.cluster(), topic, 1, SOON);

@@ -16,6 +16,7 @@ use tarn_tests::tarn::Tarn;
 use tarn_tests::{jars, wait};
 
 use super::scene::*;
+use crate::kafka_failback::stages::decline_cutover;
 use crate::subcommands::{json, shell, text};
 
 const UP: Condition = Condition::Up(Duration::ZERO);
@@ -226,7 +227,7 @@ fn a_lifted_fence_stays_lifted(kafka: &Kafka, tarn: &Tarn) {
     let plan = json(tarn, "unfence m twice")["plan"].to_string();
     assert!(plan.contains("that Tarn has set on twice"), "{plan}");
     await_acls(kafka.port(), "twice", 1);
-    text(tarn, "failback m twice --quiet-period 100ms --yes");
+    decline_cutover(tarn, "failback m twice --quiet-period 100ms");
     request(tarn, "m twice --yes", "impossible", "failback");
 }
 
