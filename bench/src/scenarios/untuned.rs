@@ -83,7 +83,8 @@ impl Scenario for Untuned {
          with the source. Following reports the age of the oldest missing record while 40 MB/s are \
          written to 48 partitions for 30 s. The row with loss has 8 partitions, a round trip of \
          100 ms, 50 MB/s, an MTU of 1,500 and 0.1 % loss in each direction. Commands are timed \
-         from start to exit, with a quiet period of 0 s (failback) or 1 s (promote). They run \
+         from start to exit, with a quiet period of 0 s (failback) or 1 s (promote). The last \
+         step of a failback, which mirrors the topics again, is timed separately. Commands run \
          beside Tarn, except for one failback of 1 GB that runs beside Kafka."
     }
 

@@ -3,24 +3,24 @@
 use std::slice;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use kafka_protocol::records::Compression;
+use serde_json::Value;
 use tarn_tests::process;
 use tarn_tests::raw::RawClient;
-use tarn_tests::tarn::Tarn;
+use tarn_tests::tarn::{Tarn, mirror_command};
 
 use super::source::{Listener, Source};
 use super::{GOAL, MIRROR, NEAR_KAFKA_GOAL, PARTITIONS};
 use crate::goals::measure::{MB_PER_S, SECONDS};
 use crate::mirroring::fill::{self, VALUE_BYTES};
+use crate::mirroring::groups;
 use crate::mirroring::wire::{self, Topic};
-use crate::mirroring::{commands, groups};
 use crate::scenario::{Ctx, Sample};
 use crate::scenarios::consistent_failover::{await_copied, command};
 use crate::wan::Shape;
 
-const FAILBACK: [&str; 4] = ["--all", "--yes", "--quiet-period", "0s"];
 const PROMOTE: [&str; 5] = ["--all", "--yes", "--no-fence", "--quiet-period", "1s"];
 /// Long enough for the mirror to close the extra connections of its initial copy.
 const SETTLE: Duration = Duration::from_secs(22);
@@ -51,7 +51,7 @@ pub(super) fn failback(
     let bytes = ctx.scaled(bytes, 1);
     let bytes = fill::fill(tarn.port(), &topic, bytes)?;
     let records = usize::try_from(bytes)? / VALUE_BYTES;
-    let rate = bytes as f64 / 1e6 / timed_failback(&tarn, source, topics, records)?;
+    let rate = bytes as f64 / 1e6 / timed_failback(&tarn, source, topics, records)?.return_seconds;
     // The log is in memory.
     wire::delete_topic(&mut source.connect()?, &topic.name)?;
     Ok(vec![Sample::new(GOAL, case, MB_PER_S, rate)])
@@ -69,10 +69,8 @@ pub(super) fn failback_near_kafka(ctx: &Ctx, source: &mut Source) -> Result<Vec<
     timed(&tarn, "failover", &["--all", "--yes"])?;
     let bytes = fill::fill(tarn.port(), &topic, ctx.scaled(1_000_000_000, 1))?;
     let expected = source.records(topics)? + i64::try_from(bytes / VALUE_BYTES as u64)?;
-    let line = format!("failback {MIRROR} {}", FAILBACK.join(" "));
-    let started = Instant::now();
-    source.wan.inside(|| commands::run(&distant, &line))?;
-    let rate = bytes as f64 / 1e6 / started.elapsed().as_secs_f64();
+    let times = source.wan.inside(|| run_failback(&distant))?;
+    let rate = bytes as f64 / 1e6 / times.return_seconds;
     let records = source.records(topics)?;
     ensure!(
         records == expected,
@@ -106,11 +104,11 @@ pub(super) fn many_topics(
     let switchover = timed(&tarn, "promote", &PROMOTE)?;
     let records = produce_and_commit(tarn.port(), &topics)?;
     let failback = timed_failback(&tarn, source, &topics, records)?;
-    let resume = [&FAILBACK[..], &["--resume-mirroring"]].concat();
+
     let steps = [
         ("switchover", switchover),
-        ("failback", failback),
-        ("mirroring again", timed(&tarn, "failback", &resume)?),
+        ("failback", failback.return_seconds),
+        ("mirroring again", failback.standby_seconds),
     ];
     let samples = steps.map(|(step, seconds)| {
         let case = format!("{} topics, {step}{suffix}", topics.len());
@@ -136,12 +134,44 @@ fn timed(tarn: &Tarn, verb: &str, options: &[&str]) -> Result<f64> {
     Ok(started.elapsed().as_secs_f64())
 }
 
-fn timed_failback(tarn: &Tarn, source: &Source, topics: &[Topic], records: usize) -> Result<f64> {
+struct FailbackTimes {
+    /// Until the applications can start on Kafka.
+    return_seconds: f64,
+    /// From then until the topics are mirrored again.
+    standby_seconds: f64,
+}
+
+fn run_failback(bootstrap: &str) -> Result<FailbackTimes> {
+    let line = format!("failback {MIRROR} --all --yes --quiet-period 0s --json");
+    let started = Instant::now();
+    let output = process::run(mirror_command(bootstrap, &line), LIMIT)?;
+    let seconds = started.elapsed().as_secs_f64();
+    ensure!(output.code == 0, "{line} failed: {output:?}");
+    let report: Value = serde_json::from_str(&output.stdout)?;
+    let end_of = |name: &str| {
+        let mut phases = report["phases"].as_array()?.iter();
+        phases.find(|phase| phase["phase"] == name)?["elapsedMs"].as_f64()
+    };
+    let ends = end_of("groups").zip(end_of("resume"));
+    let (moved_ms, resumed_ms) = ends.context("the failback has not reported its phases")?;
+    let standby_seconds = (resumed_ms - moved_ms) / 1e3;
+    Ok(FailbackTimes {
+        return_seconds: seconds - standby_seconds,
+        standby_seconds,
+    })
+}
+
+fn timed_failback(
+    tarn: &Tarn,
+    source: &Source,
+    topics: &[Topic],
+    records: usize,
+) -> Result<FailbackTimes> {
     let before = source.records(topics)?;
-    let seconds = timed(tarn, "failback", &FAILBACK)?;
+    let times = run_failback(&tarn.bootstrap())?;
     let copied = usize::try_from(source.records(topics)? - before)?;
     ensure!(copied == records, "Kafka got {copied} of {records} records");
-    Ok(seconds)
+    Ok(times)
 }
 
 /// Writes two records to each topic, of which its group reads one. Returns the number of records.
