@@ -123,6 +123,8 @@ impl Fence {
         // A broker responds to a describe only when it enforces all committed cutovers.
         let request = self.request(FailbackAction::Describe, &[]);
         let ask_leaders = || async {
+            // The fence has its own connections, which know no broker before this request.
+            self.admin.brokers().await?;
             let leaders = tarn.by_leader(keys.clone(), |key| key)?.into_keys();
             overlap(leaders.map(|leader| self.admin.call_own_at(leader, &request))).await
         };
