@@ -2,6 +2,9 @@
 
 mod api;
 mod browser;
+mod failback;
+mod permissions;
+mod previews;
 mod scale;
 mod script;
 mod verdicts;

@@ -12,7 +12,7 @@ const TOTAL_LIMIT_MS = 900_000;
 const DESKTOP = { width: 1280, height: 860 };
 const { CHROMIUM, TARN_WORLD, TARN_CONSOLE_SCREENSHOTS, TARN_CONSOLE_LIVE_FILES } = process.env;
 
-/** @type {{consoles: string[], source: string, password: string}} */
+/** @type {{consoles: string[], source: string, password: string, home: string, truststore: string, plainAddress: string}} */
 export const world = JSON.parse(TARN_WORLD);
 const input = createInterface({ input: process.stdin });
 const responses = input[Symbol.asyncIterator]();
@@ -22,7 +22,7 @@ setTimeout(() => assert.fail('the scenario took too long'), TOTAL_LIMIT_MS);
 
 /**
  * Kills a broker, or runs an operation of the Java driver.
- * @param {'kafka' | 'tarn'} cluster
+ * @param {'kafka' | 'tarn' | 'home'} cluster
  * @param {string} operation
  * @param {object} [fields]
  */
@@ -74,9 +74,11 @@ export async function look(page, name) {
   };
   await shoot('light', 'light');
   await shoot('dark', 'dark');
-  await page.setViewportSize({ width: 375, height: 720 });
+  await page.setViewportSize({ width: 360, height: 720 });
   await shoot('narrow', 'light');
-  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, `the width of ${name}`);
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, `the width of ${name}`);
+  const isCutOff = await page.evaluate(() => [...document.querySelectorAll('nav a')].some((it) => it.getBoundingClientRect().right > innerWidth));
+  assert.ok(!isCutOff, `the tabs of ${name}`);
   await page.setViewportSize(DESKTOP);
 }
 

@@ -48,6 +48,9 @@ async function choose(tab, label) {
   await click(tab.locator('.menu'), `${label}…`);
 }
 
+/** The label of the element that has the focus. */
+const focused = () => page.evaluate(() => (document.activeElement.closest('label') ?? document.activeElement).innerText);
+
 /** The labels of the highlighted buttons. */
 const advised = () => page.locator('main button:is(.primary, .danger)').allInnerTexts();
 
@@ -106,6 +109,17 @@ function api(tab, path, body) {
   }, [path, body]);
 }
 
+/**
+ * Runs an action without its dialog.
+ * @param {object} request
+ */
+async function perform(request) {
+  const plan = await api(page, 'plans', request);
+  let job = await api(page, 'jobs', { plan: plan.id, confirmation: plan.confirmation });
+  while (job.state === 'running') job = await page.waitForTimeout(200).then(() => api(page, `jobs/${plan.id}`));
+  assert.equal(job.state, 'succeeded', JSON.stringify([plan, job]));
+}
+
 async function loginIsRequired() {
   await page.goto(world.consoles[0]);
   await logIn(page, 'ann', 'wrong');
@@ -129,13 +143,16 @@ async function createAndAdd() {
   await dialog.getByLabel('More configs').fill(credentials('wrong'));
   await look(page, 'create');
   await click(dialog, 'Preview');
-  await click(dialog, 'Create mirror');
   await see(dialog.getByRole('alert'), /authentication/i);
-  await click(dialog, 'Back');
+  assert.equal(await focused(), 'Name');
+  await page.goBack();
+  await dialog.waitFor({ state: 'hidden' });
+  await page.goForward();
   assert.equal(await dialog.getByLabel('Bootstrap servers').inputValue(), world.source);
   assert.equal(await dialog.getByLabel('More configs').inputValue(), credentials('wrong'));
   await dialog.getByLabel('More configs').fill(`mirror.groups.include=.*\nmirror.archive.retention.ms=0\nmirror.failover.consistent=true\n${credentials('source-secret')}`);
   await click(dialog, 'Preview');
+  await see(dialog, 'mirror.failover.consistent=true');
   await see(dialog, `tarn mirror create prod --source ${world.source} --config-file`);
   await complete('Create mirror', 'The mirror was created');
   await click(page.locator('.verdict'), 'Add topics…');
@@ -166,6 +183,12 @@ async function namesStayText() {
   await see(dialog.getByRole('alert'), '<img/src=x/onerror=alert(1)>');
   assert.equal(await page.locator('img[onerror]').count(), 0);
   await click(dialog, 'Cancel');
+  assert.equal(await focused(), 'Actions');
+  await page.keyboard.press('Enter');
+  await page.locator('.menu[open]').waitFor();
+  await page.keyboard.press('Escape');
+  assert.equal(await page.locator('.menu[open]').count(), 0);
+  assert.equal(await page.title(), 'Groups · prod · Tarn');
 }
 
 /** @param {string} password */
@@ -213,7 +236,11 @@ async function problemsComeFirst() {
   await click(page.getByRole('group', { name: 'Selection' }), 'Pause…');
   await click(page, 'Preview');
   await see(page, 'tarn mirror pause prod payments --bootstrap-server');
-  await complete('Pause', 'The topics are paused');
+  await page.keyboard.press('Enter');
+  await see(page, 'The topics are paused');
+  assert.equal(await focused(), 'Close');
+  await page.keyboard.press('Enter');
+  await page.locator('.verdict').getByRole('button', { name: 'Resume…' }).waitFor();
   await see(page.getByRole('row').nth(1), 'Paused: new records are not copied');
   await look(page, 'topics');
   await page.getByRole('searchbox').fill('ORDER');
@@ -222,6 +249,8 @@ async function problemsComeFirst() {
   await see(page, '2 topics selected');
   await follow('orders');
   await see(page.getByRole('row').nth(3), /^20$/);
+  await page.goBack();
+  assert.equal(await page.getByRole('searchbox').inputValue(), 'ORDER');
   await click(page.locator('.verdict'), 'Resume…');
   await complete('Resume', 'being mirrored again');
 }
@@ -238,6 +267,10 @@ async function verifyAndDrill() {
   await preview(page, 'orders');
   await complete('Start drill', 'The drill is ready');
   await page.getByRole('cell', { name: 'drill.', exact: true }).waitFor();
+  await click(page, 'Start drill…');
+  await click(page, 'Preview');
+  await see(page.getByRole('alert'), 'or choose another prefix');
+  await click(page, 'Cancel');
   await look(page, 'verify');
   await click(page, 'Delete drill…');
   await page.getByLabel('to confirm').fill('prod');
@@ -256,10 +289,10 @@ async function restore() {
   await click(page, 'Restore…');
   await dialog.getByLabel('All topics').setChecked(false);
   await dialog.getByLabel('Topics, separated').fill('orders');
-  await dialog.getByLabel('Time (UTC)').fill('2020-01-01T00:00:01');
+  await dialog.getByLabel('End time').fill('2020-01-01T00:00:01');
   await click(dialog, 'Preview');
   await see(dialog, 'the available range is');
-  await dialog.getByLabel('Time (UTC)').fill(new Date(Date.now() + 1000).toJSON().slice(0, 19).replace(/:00$/, ''));
+  await dialog.getByLabel('End time').fill(new Date(Date.now() + 1000).toJSON().slice(0, 19).replace(/:00$/, ''));
   await click(dialog, 'Preview');
   await see(dialog, 'restore.orders');
   await see(dialog, /tarn mirror restore prod orders/);
@@ -279,13 +312,15 @@ async function undoADeletion() {
   const dialog = page.getByRole('dialog');
   assert.equal(await dialog.getByLabel('Topics, separated').inputValue(), LONG_TOPIC);
   const { undo } = (await api(page, 'mirrors')).mirrors[0].verdict;
-  assert.equal(Date.parse(`${await dialog.getByLabel('Time (UTC)').inputValue()}Z`), undo.sinceMs);
+  assert.equal(Date.parse(`${await dialog.getByLabel('Start time').inputValue()}Z`), undo.sinceMs);
+  assert.equal(await dialog.getByLabel('End time').inputValue(), '');
   await click(dialog, 'Cancel');
   await click(page, 'Undo…');
   await dialog.getByLabel('Client properties').fill(credentials('source-secret'));
   await click(dialog, 'Preview');
   await see(dialog, /tarn mirror undo prod audit\.x+ --since/);
   await see(dialog, 'Append the records deleted since');
+  assert.doesNotMatch(await dialog.innerText(), /Ctrl-C/);
   await look(page, 'undo');
   await dialog.getByLabel('to confirm').fill('prod');
   await complete('Undo', 'The records are back');
@@ -376,6 +411,9 @@ async function aNewTabShowsTheHistory() {
 }
 
 async function theSourceAndThisNodeDie() {
+  // The failover loses these records.
+  await perform({ action: 'pause', mirror: 'prod', topics: ['payments'] });
+  await ask('kafka', 'produce', { topic: 'payments', partitions: 1, count: 2, size: 10, props: {} });
   await ask('kafka', 'kill');
   await see(page, 'The source of mirror prod has been unreachable since');
   await ask('tarn', 'kill', { node: 1 });
@@ -420,10 +458,12 @@ async function failOver() {
   await look(page, 'failover-details');
   await complete('Fail over', 'The topics have failed over');
   await see(page, 'Mirror prod has failed over, and its topics accept writes');
-  await see(page, 'The failover lost nothing');
+  await see(page.locator('.verdict'), /The failover (may have )?lost/);
   await ask('tarn', 'produce', { topic: 'orders', partitions: 3, count: 3, size: 10, props: {} });
   assert.equal((await ask('tarn', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 31);
   await ask('tarn', 'create_topic', { topic: 'local', partitions: 1, configs: {} });
+  for (const topic of ['local', 'payments']) await ask('tarn', 'produce', { topic, partitions: 1, count: 1, size: 10, props: {} });
+  await ask('tarn', 'commit_offset', { group: 'billing', topic: 'payments', offset: 71 });
   await Promise.all([ask('kafka', 'restart'), readStepsAndHistory()]);
 }
 
@@ -438,32 +478,90 @@ async function readStepsAndHistory() {
   assert.doesNotMatch(JSON.stringify(await api(page, 'mirrors/prod/history?limit=1000')), /source-secret/);
 }
 
-async function failBack() {
-  await click(page, 'Fail back…');
+async function answerTheChoices() {
+  await page.locator('.verdict').getByRole('button', { name: 'Salvage…' }).waitFor();
+  await choose(page, 'Fail back');
   const dialog = page.getByRole('dialog');
-  await dialog.getByLabel('Resume mirroring').check();
-  await dialog.getByText('More options').click();
-  await dialog.getByLabel('Keep offsets').check();
   await dialog.getByLabel('Client properties for Kafka').fill(credentials('source-secret'));
-  await look(page, 'failback-options');
   await click(dialog, 'Preview');
-  await see(dialog, 'tarn mirror failback prod --all --resume-mirroring --keep-offsets --to-command-config');
-  await see(dialog, 'Still to copy to Kafka');
+  await see(dialog.getByRole('alert'), '3 choices are open');
+  await see(dialog, 'tarn mirror truncated export prod payments --salvaged --to-topic payments');
+  assert.equal(await dialog.locator('.choice input').count(), 5);
+  assert.equal(await dialog.locator('.choice input:checked').count(), 0);
+  await look(page, 'failback-choices');
+  await click(dialog, 'Salvage…');
+  await click(dialog, 'Salvage');
+  await see(dialog, 'Found 2 records that the failover lost');
+  await click(dialog, 'Continue the failback');
+  await see(dialog.getByRole('alert'), '3 choices are open');
+  assert.equal(await dialog.getByRole('button', { name: 'Salvage…' }).count(), 0);
+  for (const answer of ['Give up the lost records of payments', 'To keep the offsets', 'To leave them on Tarn']) await dialog.getByLabel(answer).check();
+  await click(dialog, 'Preview');
+  await see(dialog, 'tarn mirror failback prod --all --keep-offsets --copy-new-topics=false --skip-lost payments --to-command-config');
+  await see(dialog, 'Append up to 4 records');
+  assert.doesNotMatch(await dialog.innerText(), /Ctrl-C|--full|--dry-run/);
+}
+
+async function failBack() {
+  const dialog = page.getByRole('dialog');
   await dialog.getByLabel('to confirm').fill('prod');
   await look(page, 'failback');
   await click(dialog, 'Fail back');
+  await see(dialog, 'From the cutover on, Tarn rejects writes');
   await dialog.getByRole('button', { name: 'Abort' }).waitFor();
-  await see(dialog, /\d+ of \d+ /);
-  await look(page, 'failback-progress');
-  await see(dialog, 'Copied and verified 3 records');
-  await see(dialog, 'Topic local: it exists only on Tarn');
+  await look(page, 'cutover');
+  await click(dialog, 'Close');
+  await see(page, 'waits until you confirm the cutover');
+  await click(page, 'Show progress');
+  await click(dialog, 'The applications are stopped: cut over');
+  await see(dialog, 'Start the applications on Kafka now');
+  await see(dialog, 'Copied and verified 4 records');
+  await see(dialog, 'The failback is complete');
   await look(page, 'failed-back');
   await click(dialog, 'Close');
   await see(page, 'Mirror prod is up to date with its source');
   assert.equal((await ask('kafka', 'offset', { topic: 'orders', partition: 0, at: 'latest' })).offset, 31);
 }
 
+async function aSourceThatIsTarnIsBackBeforeTheConfirmation() {
+  await ask('home', 'create_topic', { topic: 'ledger', partitions: 1, configs: {} });
+  const config = `security.protocol=SSL\n${world.truststore}mirror.metadata.refresh.interval.ms=1000`;
+  await perform({ action: 'create', mirror: 'home', source: world.home, config });
+  await perform({ action: 'add', mirror: 'home', all: true });
+  await page.goto(`${world.consoles[1]}#/mirrors/home`);
+  await see(page, 'Mirror home is up to date');
+  await ask('home', 'kill');
+  await click(page.locator('.verdict'), 'Fail over…');
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('to confirm').fill('home');
+  await ask('home', 'restart');
+  await see(page, 'Mirror home is up to date');
+  await click(dialog, 'Fail over');
+  await see(dialog, 'This is the new plan');
+  await see(dialog, '(a split brain)');
+  await dialog.getByLabel('to confirm').fill('home');
+  await complete('Fail over', 'The topics have failed over');
+}
+
+async function aReverseMirrorReturnsTheTopic() {
+  await ask('tarn', 'produce', { topic: 'ledger', partitions: 1, count: 2, size: 10, props: {} });
+  await see(page, `tarn mirror create back --source localhost:`);
+  assert.doesNotMatch(await page.locator('main').textContent(), /HOST:PORT|return to Kafka|Fail back/);
+  await ask('home', 'run', { line: `mirror create back --source ${world.plainAddress} --set mirror.acl.sync.enable=false` });
+  await ask('home', 'run', { line: 'mirror add back ledger --yes' });
+  await see(page, 'promote the topics there');
+  assert.deepEqual(await advised(), []);
+  await ask('home', 'run', { line: 'mirror promote back ledger --yes --force --quiet-period 200ms' });
+  await click(page.locator('.verdict'), 'Add topics…');
+  await click(page, 'Preview');
+  await page.getByLabel('to confirm').fill('home');
+  await complete('Add topics', 'The topics are being mirrored');
+  await see(page, 'Mirror home is up to date');
+  assert.equal((await ask('home', 'offset', { topic: 'ledger', partition: 0, at: 'latest' })).offset, 2);
+}
+
 await run([
   loginIsRequired, createAndAdd, namesStayText, aWrongPasswordIsNoDisaster, problemsComeFirst, verifyAndDrill, restore, undoADeletion,
-  closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, aNewTabShowsTheHistory, theSourceAndThisNodeDie, failOver, failBack,
+  closeTheTabDuringAPromote, permissionsAreTheBrokers, thePromoteHasCompleted, aNewTabShowsTheHistory, theSourceAndThisNodeDie, failOver,
+  answerTheChoices, failBack, aSourceThatIsTarnIsBackBeforeTheConfirmation, aReverseMirrorReturnsTheTopic,
 ]);

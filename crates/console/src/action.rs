@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
+use tarn_admin::failback_marks::StoredOption;
 use tarn_admin::{DEFAULT_DRILL_PREFIX, DEFAULT_RESTORE_PREFIX, Topics};
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
 use tarn_mirror_model::config::patterns::Patterns;
@@ -31,17 +32,6 @@ pub(crate) enum Verb {
     Failback,
 }
 
-/// The flags of `tarn mirror failback` that the console has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum FailbackOption {
-    ReconcileTables,
-    CopyNewTopics,
-    CopyConfigs,
-    CopyAcls,
-    AcceptRemoval,
-}
-
 /// The body of a request for a plan. It has no `Debug`, because it may contain passwords.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -64,22 +54,33 @@ pub(crate) struct ActionRequest {
     /// The mirror's SASL user and password at the source.
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
-    /// The options of a failback.
+    /// The topics in which a failback lets groups skip the records that only Kafka has.
     #[serde(default)]
-    pub(crate) options: Vec<FailbackOption>,
+    pub(crate) skip_lost: Vec<String>,
+    /// Without this field or the next four, a failback that depends on it is rejected.
+    pub(crate) reconcile_tables: Option<bool>,
+    pub(crate) keep_offsets: Option<bool>,
+    pub(crate) copy_new_topics: Option<bool>,
+    pub(crate) copy_configs: Option<bool>,
+    pub(crate) copy_acls: Option<bool>,
+    /// Whether a failback waits before its cutover until the user confirms that.
+    #[serde(default)]
+    pub(crate) confirm_cutover: bool,
+    #[serde(default)]
+    pub(crate) accept_removal: bool,
     pub(crate) prefix: Option<String>,
-    /// The time that a restore goes back to, in epoch ms.
+    /// The time that a restore goes back to, in epoch ms. With `since_ms`, the default is now.
     pub(crate) time_ms: Option<i64>,
-    /// An undo returns what was deleted after the last restore point before this time.
+    /// A restore or an undo returns what was deleted after the last restore point before this time.
     pub(crate) since_ms: Option<i64>,
     /// Without this field or the next two, a failover follows the mirror's configs.
     pub(crate) consistent: Option<bool>,
     pub(crate) fence: Option<bool>,
     pub(crate) offset_gap: Option<i32>,
-    /// Without it, a failback follows the choice of an earlier run.
-    pub(crate) keep_offsets: Option<bool>,
     #[serde(default)]
     pub(crate) abort_transactions: bool,
+    #[serde(default)]
+    pub(crate) accept_repeats: bool,
     #[serde(default)]
     pub(crate) force: bool,
 }
@@ -90,6 +91,7 @@ impl ActionRequest {
         use Verb::*;
         let is = |verbs: &[Verb]| verbs.contains(&self.action);
         let selects = self.all || self.regex || !self.topics.is_empty();
+        let chooses = !self.skip_lost.is_empty() || self.choices().next().is_some();
         for (field, is_set, applies) in [
             (
                 "a topic selection",
@@ -104,23 +106,21 @@ impl ActionRequest {
             ),
             ("unset", !self.unset.is_empty(), is(&[Configure])),
             ("user", self.user.is_some(), is(&[Configure])),
-            (
-                "options",
-                !self.options.is_empty(),
-                is(&[Failback]) || (is(&[Undo]) && self.options == [FailbackOption::AcceptRemoval]),
-            ),
+            ("the choices of a failback", chooses, is(&[Failback])),
+            ("confirmCutover", self.confirm_cutover, is(&[Failback])),
+            ("acceptRemoval", self.accept_removal, is(&[Failback, Undo])),
             (
                 "prefix",
                 self.prefix.is_some(),
                 is(&[Drill, DeleteDrill, Restore]),
             ),
             ("timeMs", self.time_ms.is_some(), is(&[Restore])),
-            ("sinceMs", self.since_ms.is_some(), is(&[Undo])),
+            ("sinceMs", self.since_ms.is_some(), is(&[Restore, Undo])),
             ("consistent", self.consistent == Some(true), is(&[Failover])),
             ("fence", self.fence.is_some(), is(&[Failover, Promote])),
             ("offsetGap", self.offset_gap.is_some(), is(&[Failover])),
-            ("keepOffsets", self.keep_offsets.is_some(), is(&[Failback])),
             ("abortTransactions", self.abort_transactions, is(&[Promote])),
+            ("acceptRepeats", self.accept_repeats, is(&[Undo])),
             ("force", self.force, is(&[Drill, Promote, Restore, Undo])),
         ] {
             if is_set && !applies {
@@ -177,8 +177,24 @@ impl ActionRequest {
         Ok(properties)
     }
 
-    pub(crate) fn has(&self, option: FailbackOption) -> bool {
-        self.options.contains(&option)
+    /// The options of a failback that are given as true or as false.
+    pub(crate) fn choices(&self) -> impl Iterator<Item = &'static str> + use<> {
+        use StoredOption::*;
+        let of = |value: Option<bool>, yes: StoredOption, no: StoredOption| {
+            value.map(|is_yes| if is_yes { yes.flag() } else { no.flag() })
+        };
+        let offsets = |keeps| match keeps {
+            true => "--keep-offsets",
+            false => ChangeOffsets.flag(),
+        };
+        let flags = [
+            of(self.reconcile_tables, ReconcileTables, KeepTables),
+            self.keep_offsets.map(offsets),
+            of(self.copy_new_topics, CopyNewTopics, LeaveNewTopics),
+            of(self.copy_configs, CopyConfigs, KeepConfigs),
+            of(self.copy_acls, CopyAcls, KeepAcls),
+        ];
+        flags.into_iter().flatten()
     }
 
     pub(crate) fn prefix(&self) -> &str {

@@ -41,6 +41,8 @@ const FILES: &[(&str, &str)] = files![
     "cluster.js",
     "verbs.js",
     "verdict.js",
+    "choices.js",
+    "visits.js",
 ];
 
 pub(crate) async fn get(uri: Uri) -> Result<Response, ApiError> {

@@ -8,6 +8,7 @@ use tarn_admin::Admin;
 use tarn_admin::audit::{CONTENT_SECURITY_POLICY, HOUR_MS, RETENTION_MS, ReportPeriod};
 
 use crate::error::{ApiError, ApiResult, Json};
+use crate::visibility;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -52,13 +53,19 @@ pub(crate) async fn report(
     query: ReportQuery,
 ) -> Result<Response, ApiError> {
     let period = period(query.range_ms.unwrap_or(RETENTION_MS))?;
+    visibility::require_all(admin, mirror).await?;
     let report = admin.audit(mirror, period).await?;
     Ok(match query.format {
         Format::Json => Json(json!(report)).into_response(),
         Format::Html => {
             // The console's own policy would block the inline style sheet.
             let policy = format!("{CONTENT_SECURITY_POLICY}; frame-ancestors 'none'");
-            let headers = [(header::CONTENT_SECURITY_POLICY, policy)];
+            let name = mirror.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+            let file = format!("inline; filename=\"tarn-report-{name}.html\"");
+            let headers = [
+                (header::CONTENT_SECURITY_POLICY, policy),
+                (header::CONTENT_DISPOSITION, file),
+            ];
             (headers, Html(report.html())).into_response()
         }
     })

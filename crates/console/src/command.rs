@@ -2,9 +2,6 @@
 
 use tarn_mirror_model::remedy::{Command, Subcommand};
 
-use crate::action::FailbackOption::{
-    AcceptRemoval, CopyAcls, CopyConfigs, CopyNewTopics, ReconcileTables,
-};
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 
@@ -46,16 +43,12 @@ fn flags(it: &ActionRequest) -> impl Iterator<Item = &'static str> + use<> {
         ("--fence=false", !is_promote && it.fence == Some(false)),
         ("--no-fence", is_promote && it.fence == Some(false)),
         ("--abort-transactions", it.abort_transactions),
+        ("--accept-repeats", it.accept_repeats),
         ("--force", it.force),
-        ("--reconcile-tables", it.has(ReconcileTables)),
-        ("--keep-offsets", it.keep_offsets == Some(true)),
-        ("--keep-offsets=false", it.keep_offsets == Some(false)),
-        ("--copy-new-topics", it.has(CopyNewTopics)),
-        ("--copy-configs", it.has(CopyConfigs)),
-        ("--copy-acls", it.has(CopyAcls)),
-        ("--accept-removal", it.has(AcceptRemoval)),
+        ("--accept-removal", it.accept_removal),
     ];
-    flags.into_iter().filter(|it| it.1).map(|it| it.0)
+    let given = flags.into_iter().filter(|it| it.1).map(|it| it.0);
+    given.chain(it.choices())
 }
 
 /// Configs other than those of topics are left to a file, because they may be secrets.
@@ -81,7 +74,9 @@ pub(crate) fn command(it: &ActionRequest, client: &Client) -> String {
     let topic_configs = topic_configs.iter().flatten();
     let topic_configs = Vec::from_iter(topic_configs.map(|(key, value)| format!("{key}={value}")));
     let offset_gap = it.offset_gap.map(|gap| gap.to_string());
+    let skipped = (!it.skip_lost.is_empty()).then(|| it.skip_lost.join(","));
     let values = [
+        ("--skip-lost", skipped.as_deref()),
         ("--offset-gap", offset_gap.as_deref()),
         ("--to", time.as_deref()),
         ("--since", since.as_deref()),

@@ -4,6 +4,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tarn_admin::failback_choices::{self, OpenChoice};
 use tarn_admin::{AdminError, ErrorKind};
 
 /// A JSON response.
@@ -44,6 +45,9 @@ impl From<ErrorKind> for Kind {
 pub(crate) struct ApiError {
     pub(crate) kind: Kind,
     message: String,
+    /// What the user must decide before a failback.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    choices: Vec<OpenChoice>,
 }
 
 impl ApiError {
@@ -51,11 +55,18 @@ impl ApiError {
         ApiError {
             kind: kind.into(),
             message: message.into(),
+            choices: Vec::new(),
         }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> ApiError {
         ApiError::new(ErrorKind::Usage, message)
+    }
+
+    /// The user has confirmed another plan than the one that would run now.
+    pub(crate) fn outdated_preview() -> ApiError {
+        let message = "The plan changed after the preview, so nothing was changed";
+        ApiError::new(ErrorKind::NotConfirmed, message)
     }
 
     pub(crate) fn not_found(message: impl Into<String>) -> ApiError {
@@ -70,7 +81,14 @@ impl From<AdminError> for ApiError {
             true => Kind::Forbidden,
             false => error.kind().into(),
         };
-        ApiError::new(kind, error.to_string())
+        match error {
+            AdminError::OpenChoices(choices) => ApiError {
+                kind,
+                message: failback_choices::heading(&choices),
+                choices,
+            },
+            error => ApiError::new(kind, error.to_string()),
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::action::Verb;
 use crate::client::Client;
 use crate::command::command;
 use crate::error::{ApiError, Kind};
+use crate::failback::Course;
 use crate::json::{first, merged};
 use crate::plan::Plan;
 use crate::sessions::Session;
@@ -93,6 +94,9 @@ struct Job {
     started_ms: i64,
     ended_ms: Option<i64>,
     error: Option<ApiError>,
+    /// Only a failback has one.
+    #[serde(rename = "stage")]
+    course: Option<Course>,
     #[serde(skip)]
     command: String,
     #[serde(skip)]
@@ -107,7 +111,7 @@ impl Job {
     fn details(&self) -> Value {
         let mut details = json!(self);
         details["command"] = json!(self.command);
-        details["report"] = self.report.clone();
+        details["report"] = (self.course.as_ref()).map_or(self.report.clone(), Course::report);
         merged(details, &*self.log.lock())
     }
 
@@ -227,6 +231,7 @@ impl Jobs {
             started_ms: now_ms(),
             ended_ms: None,
             error: None,
+            course: plan.course(),
             command: command(&plan.request, &client),
             report: Value::Null,
             log,
@@ -260,6 +265,18 @@ impl Jobs {
             ));
         }
         job.cancel();
+        Ok(job.details())
+    }
+
+    pub(crate) fn confirm_cutover(&self, client: &Client, id: &str) -> Result<Value, ApiError> {
+        let mut table = self.table.lock();
+        let job = table.find(client, id)?;
+        if job.state != State::Running || !job.course.as_ref().is_some_and(Course::confirm) {
+            let message = "This job is not waiting for the confirmation of a cutover";
+            return Err(ApiError::new(ErrorKind::Rejected, message));
+        }
+        // They are those of the preview, and what the copy has waited for.
+        job.log.lock().warnings.clear();
         Ok(job.details())
     }
 

@@ -49,6 +49,8 @@ pub(crate) fn first<T: Serialize>(rows: impl IntoIterator<Item = T>) -> Value {
 
 /// The bounded lines of a plan, for the warnings of a preview.
 pub(crate) fn plan_lines(mut plan: ClusterPlan) -> Vec<String> {
+    // It describes the keys and the options of the command line.
+    plan.give_up = None;
     if plan.notes.len() > PLAN_NOTES_MAX {
         let more = plan.notes.split_off(PLAN_NOTES_MAX).len();
         plan.notes.push(format!("... and {more} more"));

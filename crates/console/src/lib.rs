@@ -22,6 +22,7 @@ mod salvage;
 mod sessions;
 mod status;
 mod undo;
+mod visibility;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::{
-    Action, Admin, AdminError, Cancellation, ChangePlan, ConfigChange, DrillTopic, ErrorKind,
-    Events, FailoverOverrides, Limits, PromoteOptions, PromotePlan, RestoreOptions, RestorePlan,
+    Action, Admin, Cancellation, ChangePlan, ConfigChange, DrillTopic, ErrorKind, Events,
+    FailoverOverrides, Limits, PromoteOptions, PromotePlan, RestoreOptions, RestorePlan,
     TopicChange, Topics, VerifyOptions,
 };
 use tarn_wire::Uuid;
@@ -17,10 +17,10 @@ use tarn_wire::Uuid;
 use crate::action::{ActionRequest, Verb};
 use crate::client::Client;
 use crate::error::ApiError;
-use crate::failback::{FailbackPlan, Failbacks, PREVIEW_TIME_MAX};
+use crate::failback::{Course, FailbackPlan, Failbacks, PREVIEW_TIME_MAX};
 use crate::json::{first, plan_lines};
 use crate::undo::UndoPlan;
-use crate::{configure, reports, salvage};
+use crate::{configure, reports, salvage, visibility};
 
 /// Plans that a session keeps.
 const PLANS_MAX: usize = 4;
@@ -84,10 +84,6 @@ impl Plans {
     }
 }
 
-fn changed_since_preview() -> AdminError {
-    AdminError::Precondition("The topics changed after the preview. Nothing was changed".into())
-}
-
 impl Plan {
     /// The plan and its preview.
     pub(crate) async fn new(
@@ -97,6 +93,7 @@ impl Plan {
         request: ActionRequest,
     ) -> Result<(Plan, Value), ApiError> {
         let admin = &client.connect(events.clone()).await?;
+        visibility::check_preview(admin, &request).await?;
         let (work, preview) = match request.action {
             Verb::Create => {
                 let (configs, preview) = configure::create(admin, &request).await?;
@@ -158,6 +155,14 @@ impl Plan {
         matches!(&self.work, Work::Change(plan) if plan.change.consistent)
     }
 
+    /// Where a failback is while it runs.
+    pub(crate) fn course(&self) -> Option<Course> {
+        match &self.work {
+            Work::Failback(plan) => Some(plan.course.clone()),
+            _ => None,
+        }
+    }
+
     /// The other actions are a few requests, which a cancellation would leave half done.
     pub(crate) fn is_cancellable(&self) -> bool {
         matches!(
@@ -187,7 +192,7 @@ impl Plan {
             Work::Configure(changes) => configure::run(&admin, mirror, changes).await?,
             Work::Change(plan) => {
                 if !admin.is_preview_current(plan).await? {
-                    return Err(changed_since_preview().into());
+                    return Err(ApiError::outdated_preview());
                 }
                 let limits = Limits {
                     wait: Some(WAIT_MAX),
@@ -202,7 +207,7 @@ impl Plan {
                 let step = admin.client_access(mirror, true).await.after_promote() + ".";
                 *report = json!({"nextSteps": [step]});
             }
-            Work::Failback(plan) => plan.run(events, cancellation.clone(), report).await?,
+            Work::Failback(plan) => plan.run(events, cancellation.clone()).await?,
             Work::Undo(plan) => plan.run(events, cancellation.clone(), report).await?,
             Work::Salvage(topics) => {
                 let salvage = salvage::run(&admin, mirror, topics, report);
@@ -210,9 +215,7 @@ impl Plan {
             }
             Work::Unfence(topics) => drop(admin.unfence(mirror, topics).await?),
             Work::Verify(topics) => {
-                let options = VerifyOptions {
-                    ..VerifyOptions::default()
-                };
+                let options = VerifyOptions::default();
                 let verify = admin.verify(mirror, topics, &options);
                 let verified = cancellation.unless_aborted(verify).await?;
                 let outcome = verified.outcome();
@@ -232,7 +235,7 @@ impl Plan {
             Work::DeleteDrill(topics) => {
                 let drill = admin.drill(mirror, prefix);
                 if drill.list().await? != *topics {
-                    return Err(changed_since_preview().into());
+                    return Err(ApiError::outdated_preview());
                 }
                 drill.delete().await?;
             }
@@ -348,12 +351,13 @@ async fn verify(admin: &Admin, request: &ActionRequest) -> Planned {
 }
 
 async fn restore(admin: &Admin, request: &ActionRequest) -> Planned {
+    let now = request.since_ms.and(Some(i64::MAX));
     let options = RestoreOptions {
-        time_ms: (request.time_ms)
-            .ok_or_else(|| ApiError::usage("Specify the time to restore to"))?,
+        time_ms: (request.time_ms.or(now))
+            .ok_or_else(|| ApiError::usage("Specify at least one of the two times"))?,
         prefix: request.prefix().into(),
         configs: request.properties()?,
-        since_ms: None,
+        since_ms: request.since_ms,
         from: None,
         force: request.force,
     };

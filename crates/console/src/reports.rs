@@ -52,6 +52,7 @@ pub(crate) fn change(it: &ChangeReport) -> Value {
         "nextSteps": it.next_steps,
         "topics": first(&it.topics),
         "unchanged": first(&it.unchanged),
+        "cutOver": first(&it.cut_over),
         "fences": first(fences),
         "failed": first(&it.failed),
         "loss": it.loss.as_ref().map(loss),
@@ -93,6 +94,7 @@ pub(crate) fn archive(it: &Archive) -> Value {
 pub(crate) fn restore(it: &RestorePlan) -> Value {
     let restore = json!({
         "pointMs": it.point_ms,
+        "sinceMs": it.since_ms,
         "bytes": it.partitions.iter().map(|it| it.bytes).sum::<i64>(),
         "partitions": first(&it.partitions),
         "groups": first(&it.groups),

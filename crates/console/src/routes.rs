@@ -16,7 +16,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tarn_admin::check::CheckOptions;
 use tarn_admin::{Action, Admin, EVENT_KINDS, Events, HistoryQuery, TopicChange, Topics};
-use tarn_mirror_model::config::definition;
 use tarn_server::ConsoleSettings;
 
 use crate::action::ActionRequest;
@@ -29,7 +28,7 @@ use crate::json::{Page, first};
 use crate::plan::Plan;
 use crate::sessions::{Credentials, Session, Sessions};
 use crate::status::Snapshot;
-use crate::{assets, guard, reports};
+use crate::{assets, configure, guard, reports, visibility};
 
 const BODY_BYTES_MAX: usize = 256 << 10;
 /// Less than the lifetime of a connection, so that the caller gets an error.
@@ -70,7 +69,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/plans", post(plan))
         .route("/jobs", get(jobs).post(start_job))
         .route("/jobs/{id}", get(job))
-        .route("/jobs/{id}/cancel", post(cancel_job));
+        .route("/jobs/{id}/cancel", post(cancel_job))
+        .route("/jobs/{id}/cutover", post(confirm_cutover));
     Router::new()
         .nest("/api/v1", api)
         .fallback(get(assets::get))
@@ -259,11 +259,15 @@ async fn partitions(
 
 async fn check(user: User, Path(mirror): Path<String>) -> ApiResult {
     let admin = user.admin().await?;
-    Ok(Json(json!(
-        admin
-            .check_readiness(&mirror, CheckOptions::default())
-            .await?
-    )))
+    let options = CheckOptions::default();
+    let mut report = admin.check_readiness(&mirror, options).await?;
+    if !visibility::hidden_members(&admin, &mirror)
+        .await?
+        .is_empty()
+    {
+        report.verdict = None;
+    }
+    Ok(Json(json!(report)))
 }
 
 /// The configs that are set on the mirror, without the values of secrets.
@@ -272,7 +276,7 @@ async fn configs(user: User, Path(mirror): Path<String>) -> ApiResult {
     configs.retain(|config| config.is_set);
     // A broker can be configured to disclose secrets, and then does not mark them.
     for config in &mut configs {
-        if definition(&config.key).is_none_or(|definition| definition.sensitive) {
+        if configure::is_secret(&config.key) {
             config.value = None;
             config.is_secret = true;
         }
@@ -337,12 +341,18 @@ async fn history(
             EVENT_KINDS.join(", ")
         )));
     }
-    let history = user.admin().await?.history(&mirror, &query).await?;
+    let admin = user.admin().await?;
+    let mut history = admin.history(&mirror, &query).await?;
+    visibility::restrict_history(&admin, &mirror, &mut history).await?;
     Ok(Json(reports::history(&history)))
 }
 
 async fn drills(user: User, Path(mirror): Path<String>) -> ApiResult {
-    let mut topics = user.admin().await?.drill(&mirror, "").list().await?;
+    let admin = user.admin().await?;
+    let mut topics = admin.drill(&mirror, "").list().await?;
+    let names = topics.iter().map(|it| it.topic.clone()).collect();
+    let hidden = visibility::hidden(&admin, &mirror, names).await?;
+    topics.retain(|it| !hidden.contains(&it.topic));
     topics.sort_by(|a, b| a.prefix.cmp(&b.prefix));
     let drills = topics.chunk_by(|a, b| a.prefix == b.prefix).map(|topics| {
         let (prefix, created_ms) = (&topics[0].prefix, topics[0].created_ms);
@@ -415,4 +425,8 @@ async fn job(State(app): Shared, user: User, Path(id): Path<String>) -> ApiResul
 
 async fn cancel_job(State(app): Shared, user: User, Path(id): Path<String>) -> ApiResult {
     app.jobs.cancel(&user.0.client, &id).map(Json)
+}
+
+async fn confirm_cutover(State(app): Shared, user: User, Path(id): Path<String>) -> ApiResult {
+    app.jobs.confirm_cutover(&user.0.client, &id).map(Json)
 }

@@ -13,6 +13,7 @@ use tarn_admin::{
 use crate::client::Client;
 use crate::error::{ApiError, within};
 use crate::json::{Page, merged};
+use crate::visibility;
 
 const STATUS_TIME_MAX: Duration = Duration::from_secs(15);
 /// Problems or notices of one mirror in the overview.
@@ -51,6 +52,9 @@ impl StatusCache {
             };
             let began = Instant::now();
             let mut status = admin.status(None, &Topics::All).await?;
+            for mirror in &mut status.mirrors {
+                visibility::restrict(&admin, mirror).await?;
+            }
             status.unreachable_brokers.extend(admin.stale_warning());
             let snapshot = Snapshot::new(status, began);
             *connected = Some(admin);

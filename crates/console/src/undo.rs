@@ -72,7 +72,7 @@ impl UndoPlan {
                 allowed_addresses: shared.allowed_addresses,
                 retry_limit: shared.retry_limit,
                 accept_removal: shared.accept_removal,
-                accept_repeats: false,
+                accept_repeats: request.accept_repeats,
                 force: request.force,
             },
         };

@@ -1,17 +1,20 @@
 // The dialog of an action: its options, then its preview and confirmation. jobs.js shows the rest.
 
 import { call } from './api.js';
-import { closeDialog, dialogForm, openDialog } from './dialog.js';
+import { CHOICE_FIELDS, Choices } from './choices.js';
+import { closeDialog, dialogForm, focusField, openDialog } from './dialog.js';
 import { h, inputOf, redraw } from './dom.js';
 import { failoverPreview } from './failover.js';
 import { showJob } from './jobs.js';
-import { FAILBACK_OPTIONS, Options } from './options.js';
+import { Options } from './options.js';
 import { report } from './reports.js';
 import { VERBS } from './verbs.js';
-import { button, commandLine, note, warnings } from './widgets.js';
+import { button, commandLine, note, submitButton, warnings } from './widgets.js';
 
 /** @type {Verb[]} When advised, these begin with their preview. The others may need input. */
 const WITHOUT_INPUT = ['failover', 'resume', 'salvage', 'unfence'];
+/** The options of an advised command that are true or false. */
+const SWITCHES = /** @type {const} */ (['consistent', 'fence', 'acceptRemoval', ...Object.values(CHOICE_FIELDS)]);
 
 class ActionDialog {
   /** @type {Plan | undefined} */
@@ -20,11 +23,18 @@ class ActionDialog {
   problem = '';
   isBusy = false;
 
-  /** @param {ActionRequest} request */
-  constructor(request) {
+  /**
+   * @param {ActionRequest} request
+   * @param {ActionDialog} [parent] The failback that this action precedes.
+   */
+  constructor(request, parent) {
     this.request = request;
+    this.parent = parent;
     this.verb = VERBS[request.action];
-    this.options = new Options(request);
+    this.choices = new Choices(request, (topics) => button('Salvage…', () => {
+      new ActionDialog({ action: 'salvage', mirror: request.mirror, topics }, this).openPreview();
+    }));
+    this.options = new Options(request, this.choices);
   }
 
   /**
@@ -36,26 +46,40 @@ class ActionDialog {
   async post(path, body) {
     Object.assign(this, { problem: '', isBusy: true });
     redraw();
-    /** @type {{data?: T, error?: Error}} */
+    /** @type {{data?: T, error?: import('./api.js').ApiError}} */
     const { data, error } = await call('POST', path, body);
     Object.assign(this, { problem: error?.message ?? '', isBusy: false });
+    if (!error || error.choices.length > 0) this.choices.update(error?.choices ?? []);
     redraw();
     return data;
   }
 
-  async preview() {
+  /** @param {string} [reason] Why an earlier preview no longer applies. */
+  async preview(reason = '') {
+    if (this.isBusy) return;
     const { all, topics, regex, ...rest } = this.request;
     const selection = !this.options.hasTopics ? {} : all ? { all } : { topics, regex };
     this.plan = await this.post('plans', { ...rest, ...selection });
     this.typed = '';
+    if (this.plan) this.problem = reason;
+    else focusField();
     redraw();
   }
 
   /** @param {Plan} plan */
   async start(plan) {
+    if (this.isBusy) return;
     /** @type {Job | undefined} */
     const job = await this.post('jobs', { plan: plan.id, confirmation: this.typed });
-    if (job) showJob(job, () => this.open());
+    const { parent } = this;
+    if (job) showJob(job, { edit: (error) => this.edit(error), proceed: parent && (() => parent.openPreview()) });
+  }
+
+  /** @param {JobError} error Why the job has failed. */
+  edit({ kind, message, choices }) {
+    if (kind === 'notConfirmed') return this.openPreview(`${message}. This is the new plan.`);
+    if (choices) this.choices.update(choices);
+    this.open();
   }
 
   /** Shows the options, with what was entered before. */
@@ -64,12 +88,18 @@ class ActionDialog {
     openDialog(() => this.render());
   }
 
+  /** @param {string} [reason] */
+  openPreview(reason) {
+    this.open();
+    void this.preview(reason);
+  }
+
   /** @param {Plan} plan */
   previewStep(plan) {
     const { action } = this.request;
-    const isIdle = plan.report.topics?.total === 0 && !plan.report.fences?.total;
+    const isIdle = plan.report.topics?.total === 0 && !plan.report.fences?.total && !plan.report.cutOver?.total;
     const isBlocked = isIdle || Boolean(plan.report.loss?.denied);
-    const isReady = !isBlocked && !this.isBusy && (plan.confirmation === null || plan.confirmation === this.typed);
+    const isReady = !isBlocked && (plan.confirmation === null || plan.confirmation === this.typed);
     const oninput = (/** @type {Event} */ event) => {
       this.typed = inputOf(event).value;
       redraw();
@@ -87,7 +117,7 @@ class ActionDialog {
         h('span', {}, 'This cannot be undone. Type ', h('code', {}, plan.confirmation), ' to confirm.'),
         h('input', { oninput, autofocus: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
       button('Options', () => this.open(), 'quiet'),
-      button('Cancel', closeDialog),
+      button('Cancel', this.parent ? () => this.parent?.open() : closeDialog),
       h(`button.${plan.confirmation === null ? 'primary' : 'danger'}`, { disabled: !isReady, autofocus: true }, this.verb.label),
     ], () => void this.start(plan));
   }
@@ -98,10 +128,10 @@ class ActionDialog {
 
   render() {
     if (this.plan) return this.previewStep(this.plan);
-    return dialogForm('options', this.title(), [h('p', {}, this.verb.help), this.options.render(this.isBusy)], [
+    return dialogForm('options', this.title(), [h('p', {}, this.verb.help), this.options.render()], [
       this.problem !== '' && note('bad', this.problem),
       button('Cancel', closeDialog),
-      h('button.primary', { disabled: this.isBusy, autofocus: true }, this.isBusy ? 'Preparing the preview…' : 'Preview'),
+      submitButton(this.isBusy ? 'Preparing the preview…' : 'Preview', this.isBusy),
     ], () => void this.preview());
   }
 }
@@ -115,9 +145,9 @@ class ActionDialog {
  */
 export function actionButton(action, mirror, style = 'plain', preset = {}, skipsOptions = action === 'deleteDrill') {
   const open = () => {
-    const dialog = new ActionDialog({ action, mirror, all: action !== 'add', ...preset });
-    dialog.open();
-    if (skipsOptions) void dialog.preview();
+    const dialog = new ActionDialog({ action, mirror, all: action !== 'add', confirmCutover: action === 'failback', ...preset });
+    if (skipsOptions) dialog.openPreview();
+    else dialog.open();
   };
   return button(`${VERBS[action].label}…`, open, style);
 }
@@ -132,10 +162,10 @@ function presetOf({ topics, options }) {
   for (const flag of options) {
     const [words, value] = flag.slice(2).split('=');
     const name = words.replace(/-./g, (match) => match[1].toUpperCase());
-    const listed = FAILBACK_OPTIONS.find(([option]) => option === name);
-    if (listed) preset.options = [...preset.options ?? [], listed[0]];
+    const field = SWITCHES.find((it) => it === name);
+    if (field) preset[field] = value !== 'false';
     if (name === 'set bootstrap.servers' && value !== 'HOST:PORT') preset.source = value;
-    if (name === 'consistent' || name === 'fence' || name === 'keepOffsets') preset[name] = value !== 'false';
+    if (flag.startsWith('--skip-lost')) preset.skipLost = flag.slice('--skip-lost '.length).split(',');
   }
   return preset;
 }

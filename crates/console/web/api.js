@@ -7,10 +7,12 @@ export class ApiError extends Error {
   /**
    * @param {string} kind
    * @param {string} message
+   * @param {Choice[]} choices
    */
-  constructor(kind, message) {
+  constructor(kind, message, choices = []) {
     super(message);
     this.kind = kind;
+    this.choices = choices;
   }
 }
 
@@ -32,7 +34,7 @@ export async function call(method, path, body) {
     const json = await response.json();
     if (response.ok) return { data: json };
     if (response.status === 401 && path !== 'session') dispatchEvent(new Event('loggedout'));
-    return { error: new ApiError(json.error.kind, json.error.message) };
+    return { error: new ApiError(json.error.kind, json.error.message, json.error.choices) };
   } catch {
     return { error: new ApiError('unreachable', 'This node does not respond. Try the console of another node.') };
   }

@@ -1,10 +1,9 @@
 // The one modal dialog.
 
 import { h, patch, redraw } from './dom.js';
+import { enterDialog, visit } from './visits.js';
 
 const element = /** @type {HTMLDialogElement} */ (document.querySelector('dialog'));
-/** @type {(() => Element) | undefined} */
-let view;
 let cluster = '';
 
 /** @param {Session} session Every dialog names its cluster. */
@@ -14,12 +13,13 @@ export function nameCluster({ clusterId, bootstrap }) {
 
 /** @param {() => Element} content */
 export function openDialog(content) {
-  view = content;
+  enterDialog();
+  visit().dialog = content;
   redraw();
 }
 
 export function closeDialog() {
-  view = undefined;
+  visit().dialog = undefined;
   redraw();
 }
 
@@ -40,13 +40,27 @@ export function dialogForm(step, title, body, buttons, submit) {
     h('div.body.stack', {}, body), h('footer.tools', {}, buttons));
 }
 
+/** @param {string} selector */
+const focus = (selector) => /** @type {HTMLElement | null} */ (document.querySelector(selector))?.focus();
+
+/** Moves the focus to the first field that the user sees, unless another field has it. */
+export function focusField() {
+  const fields = /** @type {NodeListOf<HTMLElement>} */ (element.querySelectorAll('input, textarea'));
+  if (!document.activeElement?.matches('input, textarea')) [...fields].find((it) => it.checkVisibility())?.focus();
+}
+
 export function renderDialog() {
-  const before = element.firstChild;
+  const [before, wasOpen, view] = [element.firstChild, element.open, visit().dialog];
   patch(element, view ? view() : []);
-  if (!view) element.close();
-  else if (!element.open) element.showModal();
-  if (element.firstChild !== before) /** @type {HTMLElement | null} */ (element.querySelector('[autofocus]'))?.focus();
+  if (view) {
+    if (!wasOpen) element.showModal();
+    if (element.firstChild !== before || document.activeElement === document.body) focus('dialog [autofocus]');
+  } else if (wasOpen) {
+    element.close();
+    // The action can have removed the button that opened it.
+    if (document.activeElement === document.body) focus('.menu > summary');
+  }
 }
 
 element.addEventListener('cancel', closeDialog);
-element.addEventListener('close', () => element.open || closeDialog());
+element.addEventListener('close', () => element.open || !element.firstChild || closeDialog());

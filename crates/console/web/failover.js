@@ -1,7 +1,7 @@
 // The preview and the result of a failover: one loss figure, the offset gap, the worst warning, and details on request.
 
 import { h } from './dom.js';
-import { capitalized, count, dateTime, duration, number } from './format.js';
+import { capitalized, count, dateTime, duration, number, worded } from './format.js';
 import { names, nextSteps, partitionName, partitions } from './reports.js';
 import { commandLine, disclosure, more, note } from './widgets.js';
 
@@ -71,7 +71,7 @@ function consistentPoint(point) {
 function details({ loss, consistency, consistent, topics, unchanged }, warnings, command) {
   const torn = consistency?.torn.map((it) => h('p', {}, `${it.transactionalId ?? '(hidden)'}: committed in ${it.committedIn.join(', ')}; missing in ${it.missingIn.join(', ')}`));
   return disclosure(warnings.length > 0 ? `Details and ${count(warnings.length, 'more warning')}` : 'Details',
-    warnings.map((text) => h('p.reason.warn', {}, text)),
+    warnings.map((text) => h('p.reason.warn', {}, worded(text))),
     loss && lossDetails(loss),
     consistency && (consistent ? consistentPoint(consistency) : torn),
     names('Topics', topics),
@@ -106,20 +106,28 @@ function offsetGapChoice({ offsetGap, reuseWarning }) {
     'To prevent that, enter a gap such as 1000000 under Options.');
 }
 
+/**
+ * The recorded loss of such topics is that of their first failover.
+ * @param {ActionReport} report
+ */
+const onlyRevertsCutover = ({ topics, cutOver }) => topics?.total === 0 && Boolean(cutOver?.total);
+
 /** @param {Plan} plan */
 export function failoverPreview({ report, warnings, command }) {
   const { verdict, loss, fenceWarning } = report;
   if (loss?.denied) return note('bad', loss.warnings.rows.map((text) => h('p', {}, capitalized(text))));
   const [first, ...others] = [...warnings.filter((text) => text !== fenceWarning), ...concerns(report)];
   const objection = verdict && verdict.action?.kind !== 'failover' && h('p', {}, h('strong', {}, 'A failover is not advised. '), verdict.advice, ' ', h('code', {}, verdict.action?.command));
-  const gap = loss && offsetGapChoice(loss);
+  const gap = loss && !onlyRevertsCutover(report) && offsetGapChoice(loss);
+  const cutOver = report.cutOver?.total ?? 0;
   return [
-    fenceWarning && note('bad', h('p', {}, fenceWarning), h('p', {}, 'In the console, clear the option "Fence the source" instead of using --fence=false.')),
+    fenceWarning && note('bad', fenceWarning),
     verdict && h('strong', {}, verdict.state),
-    lossFigure(report),
-    h('p', {}, `This makes ${count(report.topics?.total ?? 0, 'topic')} writable here`,
+    !onlyRevertsCutover(report) && lossFigure(report),
+    cutOver > 0 && note('warn', `This ends the failback of ${count(cutOver, 'topic')}. Tarn has every record up to the cutover, and lacks what Kafka has accepted since.`),
+    h('p', {}, `This makes ${count((report.topics?.total ?? 0) + cutOver, 'topic')} writable here`,
       report.consistent && ', with whole transactions only', report.fence && ', and fences the source when it responds', '.'),
-    (objection || gap || first !== undefined) && note('warn', objection, first && h('p', {}, first), gap),
+    (objection || gap || first !== undefined) && note('warn', objection, first && h('p', {}, worded(first)), gap),
     details(report, others, command),
   ];
 }
@@ -132,5 +140,5 @@ export function failoverResult({ consistent, warnings, command }, result) {
   const report = { ...result, consistent };
   const reuse = report.loss?.reuseWarning;
   const [first, ...others] = [...warnings, ...concerns(report), ...reuse ? [reuse] : []];
-  return [report.loss && lossFigure(report), first && note('warn', first), nextSteps(report), details(report, others, command)];
+  return [report.loss && !onlyRevertsCutover(report) && lossFigure(report), first && note('warn', first), nextSteps(report), details(report, others, command)];
 }

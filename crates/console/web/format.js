@@ -50,3 +50,35 @@ export function time(ms) {
 
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** @type {Record<string, string>} What the dialogs have in place of these options. */
+const CONTROLS = {
+  '--abort-transactions': 'the option "Abort transactions"',
+  '--accept-removal': 'the option "Accept removal"',
+  '--accept-repeats': 'the option "Accept repeats"',
+  '--dry-run': 'a preview',
+  '--fence': 'the option "Fence the source"',
+  '--fence=false': 'the options without "Fence the source"',
+  '--force': 'the option "Force"',
+  '--keep-offsets': 'the option "Keep offsets"',
+  '--no-fence': 'the options without "Fence the source"',
+  '--prefix': 'prefix',
+  '--reconcile-tables': "keeping Tarn's tables",
+  '--since': 'a start time',
+};
+
+/**
+ * A message that the command line shares, with the controls of the dialogs in place of its options.
+ * The commands in it stay as they are.
+ * @param {string} text
+ */
+export function worded(text) {
+  const reword = (/** @type {string} */ match, /** @type {number} */ at, /** @type {string} */ whole) => {
+    const control = CONTROLS[match];
+    return control && /(^|[.:] |\n *)$/.test(whole.slice(0, at)) ? capitalized(control) : control ?? match;
+  };
+  return text.replace(/\s*--full shows the whole plan\./, '')
+    .replace(/tarn mirror (\w+) --dry-run shows/g, 'the $1 preview shows')
+    .replace(/(^|\. )the (?=\w+ preview shows)/g, '$1The ')
+    .replace(/\btarn [a-z].*?(?=[.,;] |$)|(?<!\S)--[a-z-]+(?:=false)?/gm, reword);
+}

@@ -51,7 +51,7 @@ export function historyTab() {
   return ({ mirror }) => {
     /** @type {import('./poll.js').Resource<MirrorHistory>} */
     const history = use(`${mirrorPath(mirror, 'history')}?kind=${kinds}&limit=${limit}`, 50 * limit);
-    const options = Object.entries(FILTERS).map(([label, value]) => h('option', { value }, label));
+    const options = Object.entries(FILTERS).map(([label, value]) => h('option', { value, selected: value === kinds }, label));
     return card('History', h('select', { 'aria-label': 'Kind of events', onchange }, options), loaded(history, (it) => [
       timeline(it),
       it.hasOlder && h('footer.pager', {}, limit < EVENTS_MAX

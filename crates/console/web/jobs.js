@@ -13,13 +13,26 @@ import { badge, button, commandLine, empty, icon, loaded, more, note, table, war
 /** @type {Record<JobSummary['state'], Tone>} */
 const TONES = { running: 'info', cancelling: 'warn', succeeded: 'good', failed: 'bad' };
 
+/** @type {Record<Stage, [Tone, string]>} What the applications must do while a failback runs. */
+const STAGES = {
+  copying: ['info', 'Keep the applications running on this cluster until a warning here says that the copy has caught up. Then stop them. You confirm the cutover afterwards.'],
+  awaitingCutover: ['warn', 'The copy has caught up, and this cluster is quiet. Stop all applications on it, also idle producers and consumers that use assign(). From the cutover on, Tarn rejects writes.'],
+  cuttingOver: ['warn', 'Tarn stops accepting writes, copies the last records and moves the groups. Keep the applications stopped.'],
+  mirroringAgain: ['good', 'The groups have moved, so start the applications on Kafka. Meanwhile, Tarn becomes their standby again.'],
+};
+
+/** @param {JobSummary} job */
+const awaitsCutover = (job) => job.state === 'running' && job.stage === 'awaitingCutover';
+
 /** @param {JobSummary} job */
 const title = (job) => `${VERBS[job.action].label}: ${job.mirror}`;
 
 /** @param {Job} job */
-function progress({ progress: step, state }) {
+function progress({ progress: step, state, stage }) {
+  if (stage === 'awaitingCutover') return note(...STAGES[stage]);
   const text = step ? `${number(step.done)}${step.total ? ` of ${number(step.total)}` : ''} ${step.unit}${step.detail && `: ${step.detail}`}` : 'Working…';
   return h('div', {},
+    stage && note(...STAGES[stage]),
     h('progress', { 'aria-label': 'Progress', max: step?.total || undefined, value: step?.total ? step.done : undefined }),
     h('p', {}, state === 'cancelling' ? 'Cancelling…' : text),
     h('p.hint', {}, 'This runs on the node. It continues if you close the tab.'));
@@ -27,7 +40,7 @@ function progress({ progress: step, state }) {
 
 /** @param {Job} job */
 function details(job) {
-  const outcome = job.error ? note('bad', job.error.message) : note('good', VERBS[job.action].done);
+  const outcome = job.error ? note('bad', job.error.message, job.error.choices?.map((it) => h('p', {}, it.problem))) : note('good', VERBS[job.action].done);
   return h('div.stack', {},
     h('div', { role: 'status' }, job.endedMs === null ? progress(job) : outcome),
     job.phases.length > 0 && h('ol.phases', {}, job.phases.map((it) => h('li', {},
@@ -44,12 +57,13 @@ function details(job) {
 
 /**
  * @param {JobSummary} summary
- * @param {() => void} [back] Returns to the options of the action.
+ * @param {{edit: (error: JobError) => void, proceed?: () => void}} [origin] `edit` returns to the
+ *   action's own dialog, and `proceed` to the failback that it precedes.
  */
-export function showJob(summary, back) {
+export function showJob(summary, origin) {
   let latest = summary;
-  const cancel = async () => {
-    await call('POST', `jobs/${summary.id}/cancel`, {});
+  const send = async (/** @type {'cancel' | 'cutover'} */ command) => {
+    await call('POST', `jobs/${summary.id}/${command}`, {});
     reloadAll();
   };
   openDialog(() => {
@@ -57,9 +71,15 @@ export function showJob(summary, back) {
     const job = use(`jobs/${summary.id}`, latest.endedMs === null ? 400 : Infinity);
     if (job.data && job.data.endedMs !== latest.endedMs) reloadAll();
     latest = job.data ?? latest;
-    return dialogForm(summary.id, title(summary), loaded(job, details), [
-      back && latest.state === 'failed' && button('Back', back, 'quiet'),
-      latest.cancellable && latest.state === 'running' && button('Abort', () => void cancel()),
+    const { error, stage, state } = latest;
+    if (origin && error?.kind === 'notConfirmed') queueMicrotask(() => origin.edit(error));
+    // After the cutover, an abort would leave neither cluster ready for the applications.
+    const canAbort = latest.cancellable && state === 'running' && stage !== 'cuttingOver' && stage !== 'mirroringAgain';
+    return dialogForm(`job ${summary.id}`, title(summary), loaded(job, details), [
+      origin && error && button('Back', () => origin.edit(error), 'quiet'),
+      canAbort && button('Abort', () => void send('cancel')),
+      awaitsCutover(latest) && button('The applications are stopped: cut over', () => void send('cutover'), 'danger'),
+      origin?.proceed && state !== 'running' && button('Continue the failback', origin.proceed),
       h('button.primary', { type: 'button', autofocus: true, onclick: closeDialog }, 'Close'),
     ]);
   });
@@ -81,7 +101,8 @@ export function useJobs() {
 /** A banner for each running job. */
 export function runningJobs() {
   const running = useJobs().data?.jobs.filter((it) => it.endedMs === null) ?? [];
-  return running.map((job) => note('info', `${title(job)} is running. `, button('Show progress', () => showJob(job), 'link')));
+  return running.map((job) => note(awaitsCutover(job) ? 'warn' : 'info',
+    `${title(job)} ${awaitsCutover(job) ? 'waits until you confirm the cutover' : 'is running'}. `, button('Show progress', () => showJob(job), 'link')));
 }
 
 export function jobsPage() {

@@ -2,7 +2,7 @@
 
 import { call } from './api.js';
 import { h, redraw } from './dom.js';
-import { note } from './widgets.js';
+import { note, submitButton } from './widgets.js';
 
 let problem = '';
 let isBusy = false;
@@ -11,6 +11,7 @@ let isBusy = false;
 export function loginPage(onLogin) {
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
+    if (isBusy) return;
     const fields = new FormData(/** @type {HTMLFormElement} */ (event.target));
     [problem, isBusy] = ['', true];
     redraw();
@@ -27,5 +28,5 @@ export function loginPage(onLogin) {
     h('label.field', {}, 'User', h('input', { name: 'user', autocomplete: 'username', autocapitalize: 'none', required: true, autofocus: true })),
     h('label.field', {}, 'Password', h('input', { name: 'password', type: 'password', autocomplete: 'current-password', required: true })),
     problem !== '' && note('bad', problem),
-    h('button.primary', { disabled: isBusy }, 'Log in')));
+    submitButton('Log in', isBusy)));
 }

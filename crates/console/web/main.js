@@ -2,7 +2,7 @@
 
 import { call } from './api.js';
 import { clusterPage } from './cluster.js';
-import { closeDialog, nameCluster, renderDialog } from './dialog.js';
+import { nameCluster, renderDialog } from './dialog.js';
 import { h, patch, redraw } from './dom.js';
 import { time } from './format.js';
 import { jobsPage, runningJobs } from './jobs.js';
@@ -11,6 +11,7 @@ import { mirrorPage } from './mirror.js';
 import { overviewPage } from './overview.js';
 import { sweep, use } from './poll.js';
 import { forgetSamples, record } from './samples.js';
+import { forgetVisits, visit } from './visits.js';
 import { badge, button, empty, note, warnings } from './widgets.js';
 
 const root = /** @type {Element} */ (document.querySelector('#page'));
@@ -18,7 +19,6 @@ const root = /** @type {Element} */ (document.querySelector('#page'));
 let session;
 let refreshMs = 2_000;
 let logoutProblem = '';
-let page = route();
 
 /** @returns {(overview: Overview) => Child} */
 function route() {
@@ -29,12 +29,15 @@ function route() {
   return section === 'mirrors' && names[0] ? mirrorPage(names[0], names[1], names[2]) : overviewPage();
 }
 
+const page = () => (visit().page ??= route());
+
 /** @param {Session | undefined} next */
 function setSession(next) {
-  [session, page, logoutProblem] = [next, route(), ''];
+  [session, logoutProblem] = [next, ''];
   if (next) nameCluster(next);
   forgetSamples();
-  closeDialog();
+  forgetVisits();
+  redraw();
 }
 
 async function logOut() {
@@ -49,8 +52,8 @@ async function logOut() {
  * @param {import('./poll.js').Resource<Overview>} overview
  */
 function topBar({ user }, { data, isStale }) {
-  const isJobs = page === jobsPage;
-  const isBrokers = page === clusterPage;
+  const isJobs = page() === jobsPage;
+  const isBrokers = page() === clusterPage;
   return h('header.top', {},
     h('a.brand', { href: '#/' }, h('img', { src: 'icon.svg', alt: '', width: 24, height: 24 }), 'Tarn'),
     h('nav', { 'aria-label': 'Main' },
@@ -65,8 +68,8 @@ function topBar({ user }, { data, isStale }) {
 /** @param {import('./poll.js').Resource<Overview>} overview */
 function content({ data, error }) {
   // This page explains why the status may be unavailable.
-  if (page === clusterPage) return clusterPage();
-  if (data) return page(data);
+  if (page() === clusterPage) return clusterPage();
+  if (data) return page()(data);
   return error ? note('bad', error.message) : empty('Loading…');
 }
 
@@ -95,6 +98,9 @@ let isScheduled = false;
 function render() {
   isScheduled = false;
   patch(root, session ? frame(session) : loginPage(setSession));
+  const headings = ['.tabs [aria-current]', 'h1'].map((selector) => root.querySelector(selector)?.textContent);
+  const topic = location.hash.split('/')[4];
+  document.title = session ? [topic, ...headings, 'Tarn'].filter(Boolean).join(' · ') : 'Log in to Tarn';
   renderDialog();
   sweep();
 }
@@ -103,10 +109,7 @@ addEventListener('redraw', () => {
   if (!isScheduled) queueMicrotask(render);
   isScheduled = true;
 });
-addEventListener('hashchange', () => {
-  page = route();
-  closeDialog();
-});
+addEventListener('popstate', redraw);
 addEventListener('loggedout', () => setSession(undefined));
 
 /** @type {{data?: Session, error?: import('./api.js').ApiError}} */

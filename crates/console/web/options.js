@@ -6,19 +6,13 @@ import { TopicPicker } from './picker.js';
 import { use } from './poll.js';
 import { disclosure, loaded, table } from './widgets.js';
 
-/** @type {[FailbackOption, string, string][]} */
-export const FAILBACK_OPTIONS = [
-  ['resumeMirroring', 'Resume mirroring', 'Afterwards, truncate the copied records here and mirror the topics again.'],
-  ['reconcileTables', 'Reconcile tables', "Replace Kafka's value of each key of a compacted topic that differs, with this cluster's value or a tombstone."],
-  ['copyNewTopics', 'Copy new topics', 'Also copy the selected topics that were created on this cluster.'],
-  ['copyConfigs', 'Copy configs', 'Set the topic configs of this cluster on Kafka.'],
-  ['copyAcls', 'Copy ACLs', "Make the applications' ACLs on Kafka equal to those here."],
-  ['acceptRemoval', 'Accept removal', "Continue although Kafka's retention or compaction can remove records or values that are still needed."],
-];
-
 export class Options {
-  /** @param {ActionRequest} request */
-  constructor(request) {
+  /**
+   * @param {ActionRequest} request
+   * @param {import('./choices.js').Choices} choices
+   */
+  constructor(request, choices) {
+    this.choices = choices;
     this.request = request;
     this.hasTopics = !['create', 'configure', 'deleteDrill'].includes(request.action);
     this.picker = new TopicPicker(request);
@@ -44,7 +38,7 @@ export class Options {
 
   /**
    * @param {string} label
-   * @param {'all' | 'regex' | 'consistent' | 'fence' | 'keepOffsets' | 'abortTransactions' | 'force'} name
+   * @param {'all' | 'regex' | 'consistent' | 'fence' | 'keepOffsets' | 'abortTransactions' | 'acceptRemoval' | 'acceptRepeats' | 'force'} name
    * @param {string} [hint]
    * @param {boolean} [byDefault] What applies until the user changes it.
    */
@@ -76,16 +70,8 @@ export class Options {
     ];
   }
 
-  /** @param {FailbackOption[]} names */
-  optionBoxes(...names) {
-    return FAILBACK_OPTIONS.filter(([option]) => names.includes(option)).map(([option, label, hint]) => {
-      const onchange = (/** @type {Event} */ event) => {
-        const others = this.request.options?.filter((it) => it !== option) ?? [];
-        this.request.options = inputOf(event).checked ? [...others, option] : others;
-      };
-      return h('label.check', {}, h('input', { type: 'checkbox', checked: this.request.options?.includes(option), onchange }),
-        h('span', {}, label, h('span.hint', {}, hint)));
-    });
+  removalBox() {
+    return this.checkbox('Accept removal', 'acceptRemoval', "Continue although Kafka's retention or compaction can remove records or values that are still needed.");
   }
 
   clientField() {
@@ -94,11 +80,11 @@ export class Options {
 
   failbackFields() {
     return [
-      this.optionBoxes('resumeMirroring', 'reconcileTables'),
       this.clientField(),
       disclosure('More options',
-        this.checkbox('Keep offsets', 'keepOffsets', "Pad Kafka's logs, so that records keep their offsets. Unless you change it, an earlier run's choice applies."),
-        this.optionBoxes('copyNewTopics', 'copyConfigs', 'copyAcls', 'acceptRemoval')),
+        !this.choices.all.some((it) => it.kind === 'offsets')
+          && this.checkbox('Keep offsets', 'keepOffsets', "Pad Kafka's logs, so that records keep their offsets. Unless you change it, an earlier run's choice applies."),
+        this.removalBox()),
     ];
   }
 
@@ -129,28 +115,31 @@ export class Options {
    * @param {string} label
    * @param {'timeMs' | 'sinceMs'} name
    */
-  timeField(label, name, required = false) {
+  timeField(label, name) {
     const oninput = (/** @type {Event} */ event) => {
       this.request[name] = Date.parse(`${inputOf(event).value}Z`) || undefined;
     };
     const ms = this.request[name];
     const value = ms && new Date(ms).toJSON().slice(0, 19);
-    return h('label.field', {}, label, h('input', { type: 'datetime-local', step: 1, required, oninput, value }));
+    return h('label.field', {}, label, h('input', { type: 'datetime-local', step: 1, oninput, value }));
   }
 
   undoFields() {
     return [
-      this.timeField('Return what was deleted since the last point before (UTC, optional)', 'sinceMs'),
+      this.timeField('Start time (UTC, optional): return what was deleted since then', 'sinceMs'),
       this.clientField(),
       disclosure('More options',
+        this.checkbox('Accept repeats', 'acceptRepeats', 'Continue although groups can read records twice, or after newer ones.'),
         this.checkbox('Force', 'force', 'Repeat an abandoned undo, leave out transactions that are still open, and return accepted data of named topics since a time.'),
-        this.optionBoxes('acceptRemoval')),
+        this.removalBox()),
     ];
   }
 
   restoreFields() {
     return [
-      this.timeField('Time (UTC): the last point at or before it is used', 'timeMs', true),
+      this.timeField('Start time (UTC): also restore what was deleted since then', 'sinceMs'),
+      this.timeField('End time (UTC): the last point at or before it is used', 'timeMs'),
+      h('p.hint', {}, 'To get all deleted records, enter only a start time before the deletion. The copies then end now.'),
       this.field('Prefix', 'prefix', 'restore.'),
       this.field('Topic configs that replace those of that time (optional)', 'config', 'retention.ms=-1'),
       this.checkbox('Force', 'force', 'Use a point that is not exact, and leave out groups whose offsets cannot be set.'),
@@ -172,10 +161,10 @@ export class Options {
     ];
   }
 
-  /** @param {boolean} disabled */
-  render(disabled) {
+  render() {
     const { action } = this.request;
-    return h('fieldset.stack', { disabled },
+    return h('div.stack', {},
+      this.choices.render(),
       action === 'create' && [
         this.field('Name', 'mirror', 'prod'),
         this.field('Bootstrap servers of the source', 'source', 'kafka-1:9092,kafka-2:9092'),

@@ -40,31 +40,6 @@ function truncationReport(truncation) {
   ];
 }
 
-/**
- * @param {string} title
- * @param {Rows<StateItem>} list
- */
-function stateItems(title, list) {
-  return list.total > 0 && note('warn', h('strong', {}, title),
-    list.rows.map(({ kind, name, detail }) => h('p', {}, `${kind === 'acl' ? 'ACL' : capitalized(kind)} ${name}: ${detail}`)), more(list));
-}
-
-/** @param {Failback} it */
-function failbackReport(it) {
-  const headline = it.verified
-    ? `Copied and verified ${count(it.copiedRecords, 'record')} on Kafka at ${it.target}.`
-    : `Still to copy to Kafka at ${it.target}: ${count(it.remainingOffsets, 'offset')}.`;
-  return [
-    note('info', h('strong', {}, headline),
-      it.kafkaOnlyRecords > 0 && h('p', {}, `Kafka has ${count(it.kafkaOnlyRecords, 'record')} that this cluster does not. Retention or compaction can remove them, or may have done so already. Work that the applications have repeated here is then on Kafka twice.`)),
-    warnings(it.warnings.map(capitalized)),
-    it.verified && stateItems('Changes on Kafka', it.changes),
-    stateItems('Left behind', it.leftBehind),
-    !it.verified && names('Groups that must stop on Kafka first', it.activeOnKafka),
-    names('Topics to create or extend on Kafka', it.created),
-  ];
-}
-
 /** @param {Undo} undo */
 function undoReport(undo) {
   return [
@@ -92,7 +67,8 @@ function undoReport(undo) {
 /** @param {Restore} it */
 function restoreReport(it) {
   return [
-    note('info', `The restore point is that of ${dateTime(it.pointMs + 999)}. Its records take ${bytes(it.bytes)} on each replica.`),
+    note('info', `The restore point is that of ${dateTime(it.pointMs + 999)}. `,
+      it.sinceMs !== null && `The copies also get what was deleted since ${dateTime(it.sinceMs)}. `, `The records take ${bytes(it.bytes)} on each replica.`),
     partitions(it.partitions, [
       ['Partition', partitionName, 'wide'],
       ['Start', (row) => number(row.startOffset), 'number'],
@@ -131,7 +107,7 @@ export function report(it) {
     it.lag !== undefined && note('info', `Offsets still to copy: ${it.lag === null ? 'unknown' : number(it.lag)}.`),
     it.loss && [warnings(it.loss.warnings.rows.map(capitalized)), more(it.loss.warnings)],
     it.salvage && note('info', `Found ${count(it.salvage.records, 'record')} that the failover lost, ${number(it.salvage.newRecords)} of them new.`),
-    it.failback && failbackReport(it.failback),
+    it.failback && it.failback.text !== '' && note('info', it.failback.text.trim()),
     it.restore && restoreReport(it.restore),
     it.undo && undoReport(it.undo),
     it.truncation && truncationReport(it.truncation),

@@ -89,8 +89,12 @@ export function verdict(mirror, check) {
 export function mirrorTools(mirror) {
   /** @type {Verb[]} */
   const verbs = ['configure', 'add'];
-  if (isActive(mirror)) verbs.push('pause', 'resume', 'promote', 'failover');
-  if (mirror.states.STOPPED > 0) verbs.push('salvage', 'unfence', 'failback');
+  const { situation, diagnosis } = mirror.verdict;
+  if (isActive(mirror)) verbs.push('pause', 'resume', 'promote');
+  // After the cutover of a failback, a failover makes the topics writable again.
+  if (mirror.partitions > 0 && situation !== 'failedOver') verbs.push('failover');
+  if (mirror.states.STOPPED > 0) verbs.push('salvage', 'unfence');
+  if (mirror.states.STOPPED > 0 && diagnosis !== 'reverseMirror') verbs.push('failback');
   const others = verbs.filter((verb) => verb !== mirror.verdict.action?.kind);
   return [
     h('a', { href: `api/v1/${mirrorPath(mirror.mirror, 'report')}`, target: '_blank' }, 'Report'),

@@ -4,9 +4,10 @@ type Tone = 'good' | 'warn' | 'bad' | 'info' | 'muted';
 type Child = Node | string | number | false | null | undefined | Child[];
 type States = Record<string, number>;
 type Verb = 'create' | 'configure' | 'add' | 'pause' | 'resume' | 'verify' | 'drill' | 'deleteDrill' | 'restore' | 'undo' | 'promote' | 'failover' | 'salvage' | 'unfence' | 'failback';
-type FailbackOption = 'resumeMirroring' | 'reconcileTables' | 'copyNewTopics' | 'copyConfigs' | 'copyAcls' | 'acceptRemoval';
+type ChoiceField = 'reconcileTables' | 'keepOffsets' | 'copyNewTopics' | 'copyConfigs' | 'copyAcls';
+type Stage = 'copying' | 'awaitingCutover' | 'cuttingOver' | 'mirroringAgain';
 type Situation = 'empty' | 'healthy' | 'needsAttention' | 'lagging' | 'paused' | 'stalled' | 'rejected' | 'credentialsUnusable'
-  | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack' | 'failedBack';
+  | 'partlyUnreachable' | 'sourceDown' | 'failedOver' | 'splitBrain' | 'failingBack';
 type CheckStatus = 'pass' | 'warn' | 'unknown' | 'fail';
 type Health = 'failed' | 'stalled' | 'paused' | 'changing' | 'ok' | 'failedOver';
 
@@ -108,6 +109,7 @@ interface Archive {
 
 interface Restore {
   pointMs: number;
+  sinceMs: number | null;
   bytes: number;
   partitions: Rows<{ topic: string; partition: number; startOffset: number; endOffset: number; bytes: number }>;
   groups: Rows<string>;
@@ -193,7 +195,18 @@ interface Verification {
 
 interface StateItem { kind: string; name: string; detail: string }
 
+interface Choice {
+  kind: 'lostRecords' | 'tables' | 'offsets' | 'newTopics' | 'configs' | 'acls';
+  names: string[];
+  problem: string;
+  /** An answer is an option of the failback, or a command that precedes it. */
+  answers: { effect: string; option: string | null; command: string | null }[];
+}
+
 interface Failback {
+  /** The plan or the result, for people. */
+  text: string;
+  cutOver: boolean;
   target: string;
   verified: boolean;
   copiedRecords: number;
@@ -222,6 +235,8 @@ interface ActionReport {
   configs?: Rows<string>;
   topics?: Rows<string>;
   unchanged?: Rows<string>;
+  /** Those of them that reject writes until this failover. */
+  cutOver?: Rows<string>;
   failed?: Rows<{ topic: string; error: string }>;
   loss?: Loss | null;
   consistency?: Consistency | null;
@@ -229,7 +244,7 @@ interface ActionReport {
   verification?: Verification;
 }
 
-interface ActionRequest {
+interface ActionRequest extends Partial<Record<ChoiceField, boolean>> {
   action: Verb;
   mirror: string;
   topics?: string[];
@@ -240,19 +255,23 @@ interface ActionRequest {
   unset?: string[];
   user?: string;
   password?: string;
-  options?: FailbackOption[];
+  skipLost?: string[];
+  confirmCutover?: boolean;
+  acceptRemoval?: boolean;
   prefix?: string;
   timeMs?: number;
   sinceMs?: number;
   consistent?: boolean;
   fence?: boolean;
   offsetGap?: number;
-  keepOffsets?: boolean;
   abortTransactions?: boolean;
+  acceptRepeats?: boolean;
   force?: boolean;
 }
 
 interface Plan { id: string; command: string; confirmation: string | null; warnings: string[]; report: ActionReport }
+
+interface JobError { kind: string; message: string; choices?: Choice[] }
 
 interface JobSummary {
   id: string;
@@ -263,7 +282,9 @@ interface JobSummary {
   cancellable: boolean;
   startedMs: number;
   endedMs: number | null;
-  error: { kind: string; message: string } | null;
+  error: JobError | null;
+  /** Of a failback. */
+  stage: Stage | null;
 }
 
 interface Job extends JobSummary {

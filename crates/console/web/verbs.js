@@ -50,8 +50,8 @@ export const VERBS = {
   undo: {
     label: 'Undo',
     done: 'The records are back in their topics.',
-    help: 'Appends deleted records, or the earlier values of a table, to the original topics at the source. After a failover they go to the topics here. '
-      + 'Producers can keep running, but groups may then repeat records, as the preview shows. After an interruption, run it again.',
+    help: 'Appends deleted records to the original topics at the source. After a failover they go to the topics here. '
+      + 'First stop the producers, let the consumers read to the end, and stop them too. After an interruption, run it again.',
   },
   promote: {
     label: 'Promote',
@@ -77,7 +77,7 @@ export const VERBS = {
   failback: {
     label: 'Fail back',
     done: 'The failback is complete.',
-    help: 'Copies the records written since the failover to Kafka, verifies them and translates group offsets. '
-      + 'It ends once the producers and consumers on this cluster have stopped. After an interruption, run it again.',
+    help: 'Copies the records written since the failover to Kafka while the applications still run here. Once the copy has caught up, you stop them and confirm the cutover. '
+      + 'Tarn then rejects writes, moves the groups to Kafka, and becomes the standby again. After an interruption, run it again.',
   },
 };

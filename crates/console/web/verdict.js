@@ -1,6 +1,7 @@
 // The verdict on a mirror, which the server words.
 
 import { h } from './dom.js';
+import { worded } from './format.js';
 
 const DELETIONS_SHOWN = 10;
 
@@ -19,7 +20,6 @@ const TONES = {
   failedOver: 'info',
   splitBrain: 'bad',
   failingBack: 'info',
-  failedBack: 'warn',
 };
 
 /** @type {Partial<Record<string, Tone>>} These replace the tone of the situation. */
@@ -39,7 +39,7 @@ export function verdictDetails(verdict) {
   const { loss, advice, action, deletions = [] } = verdict;
   return [
     loss !== null && h(isDisaster(verdict) ? 'strong' : 'p', {}, loss),
-    h('p', {}, advice, action && [' ', h('code', {}, action.command)]),
+    h('p', {}, worded(advice), action && [' ', h('code', {}, action.command)]),
     deletions.slice(0, DELETIONS_SHOWN).map(({ topic, undo, accept }, index) => [
       index > 0 && h('p', {}, `If the deletion in ${topic} was a mistake: `, h('code', {}, undo)),
       h('p', {}, 'If it was intended, accept it: ', h('code', {}, accept)),

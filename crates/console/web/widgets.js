@@ -1,7 +1,7 @@
 // Parts that several pages use.
 
 import { h, inputOf, redraw } from './dom.js';
-import { capitalized, number } from './format.js';
+import { capitalized, number, worded } from './format.js';
 
 /** Each tone has its own symbol, so that nothing depends on color alone. */
 const ICONS = {
@@ -28,14 +28,15 @@ export const badge = (tone, text) => h(`span.badge.${tone}`, {}, text);
  * @param {Child[]} content
  */
 export function note(tone, ...content) {
-  return h(`div.note.${tone}`, { role: tone === 'bad' && 'alert' }, icon(tone), h('div', {}, content));
+  const parts = content.map((part) => (typeof part === 'string' ? worded(part) : part));
+  return h(`div.note.${tone}`, { role: tone === 'bad' && 'alert' }, icon(tone), h('div', {}, parts));
 }
 
 /**
  * Any number of warnings in one note.
  * @param {string[]} texts
  */
-export const warnings = (texts) => texts.length > 0 && note('warn', texts.map((text) => h('p', {}, text)));
+export const warnings = (texts) => texts.length > 0 && note('warn', texts.map((text) => h('p', {}, worded(text))));
 
 /**
  * Content that is shown on request.
@@ -50,11 +51,19 @@ export const disclosure = (label, ...content) => h('details.more', {}, h('summar
  */
 export const menu = (label, buttons) => h('details.menu', {}, h('summary', {}, label), h('div', {}, buttons));
 
+/** @param {Element} open The focus returns to its button, and so does that of a dialog that it opens. */
+function closeMenu(open) {
+  if (open.contains(document.activeElement)) open.querySelector('summary')?.focus();
+  open.removeAttribute('open');
+}
+
+// This precedes the handler of the menu's item.
 document.addEventListener('click', ({ target }) => {
   for (const open of document.querySelectorAll('.menu[open]')) {
-    if (target !== open.firstChild) open.removeAttribute('open');
+    if (target !== open.firstChild) closeMenu(open);
   }
-});
+}, { capture: true });
+document.addEventListener('keydown', ({ key }) => key === 'Escape' && document.querySelectorAll('.menu[open]').forEach(closeMenu));
 
 /**
  * @param {string} label
@@ -71,6 +80,14 @@ export const tile = (label, value, detail) => h('div.tile', {}, h('dt', {}, labe
 export function button(label, onclick, style = 'plain') {
   return h(`button.${style}`, { type: 'button', onclick }, label);
 }
+
+/**
+ * The button that submits a form. A disabled one would lose the focus during the request.
+ * @param {string} label
+ * @param {boolean} isBusy
+ * @param {string} [style]
+ */
+export const submitButton = (label, isBusy, style = 'primary') => h(`button.${style}`, { 'aria-disabled': `${isBusy}`, autofocus: true }, label);
 
 /**
  * @param {string} title
@@ -160,10 +177,10 @@ export class Pager {
   controls(total) {
     const step = (/** @type {string} */ label, /** @type {number} */ offset, /** @type {boolean} */ disabled) => {
       const onclick = () => {
-        this.offset = offset;
+        if (!disabled) this.offset = offset;
         redraw();
       };
-      return h('button.plain', { type: 'button', disabled, onclick }, label);
+      return h('button.plain', { type: 'button', 'aria-disabled': `${disabled}`, onclick }, label);
     };
     const end = this.offset + this.limit;
     return (total > this.limit || this.offset > 0) && h('footer.pager', {},
@@ -174,10 +191,10 @@ export class Pager {
 }
 
 /** @param {string} command */
-export function commandLine(command) {
+export function commandLine(command, title = 'Equivalent command') {
   // The clipboard is not available on pages without TLS, except on loopback.
   const copy = navigator.clipboard && button('Copy', () => void navigator.clipboard.writeText(command));
   // A line must not break between the hyphens of an option.
   const parts = command.split(/(--[a-z-]+)/).map((part, at) => (at % 2 ? h('span.option', {}, part) : part));
-  return h('div', {}, h('h3', {}, 'Equivalent command'), h('div.command', {}, h('code', {}, parts), copy));
+  return h('div', {}, h('h3', {}, title), h('div.command', {}, h('code', {}, parts), copy));
 }

@@ -9,37 +9,59 @@ use tarn_tests::cluster::SETTLE_LIMIT;
 use tarn_tests::ports::free_port;
 use tarn_tests::process::{Process, Scratch};
 use tarn_tests::raw::RawClient;
+use tarn_tests::settings::Settings;
 use tarn_tests::tarn::{Tarn, program};
 use tarn_tests::{http, librdkafka, wait};
 
 use crate::security::AUTHORIZER;
-use crate::security::acls::{create_topic, grant};
+use crate::security::acls::{PASSWORD, create_topic, grant, guarded};
 
 const JSON: &str = "Host: localhost\r\nContent-Type: application/json";
 
-/// The port of a console.
-pub(super) struct Console(u16);
+/// A client of a console.
+pub(super) struct Console {
+    port: u16,
+    /// Those of each call, with the cookie of the session.
+    headers: String,
+}
 
 impl Console {
+    fn at(port: u16) -> Console {
+        let headers = JSON.into();
+        Console { port, headers }
+    }
+
     pub(super) fn start() -> (Tarn, Console) {
-        let console = Console(free_port());
-        let tarn = Tarn::start_with(&[
-            (
-                "console.listener",
-                &format!("http://127.0.0.1:{}", console.0),
-            ),
-            ("console.allowed.hosts", "dr.example"),
-            ("config.providers.remote.allowed.paths", "/listed"),
-            ("mirror.describe.configs.sensitive.values", "true"),
-            ("mirror.state.topic.num.partitions", "1"),
-            ("offsets.topic.num.partitions", "1"),
-        ]);
-        (tarn, console)
+        Console::start_with(Settings::default())
+    }
+
+    pub(super) fn start_with(settings: Settings) -> (Tarn, Console) {
+        let port = free_port();
+        let settings = settings
+            .set("console.listener", format!("http://127.0.0.1:{port}"))
+            .set("console.allowed.hosts", "dr.example")
+            .set("config.providers.remote.allowed.paths", "/listed")
+            .set("mirror.describe.configs.sensitive.values", true)
+            .set("mirror.state.topic.num.partitions", 1)
+            .set("offsets.topic.num.partitions", 1);
+        (Tarn::start_with(&settings.pairs()), Console::at(port))
+    }
+
+    /// A client with a session of the `user`.
+    pub(super) fn log_in(&self, user: &str) -> Console {
+        let login = json!({"user": user, "password": PASSWORD}).to_string();
+        let (_, head, body) = self.send("POST /api/v1/session", JSON, &login);
+        let (_, cookie) = head.split_once("set-cookie: ").expect(&body);
+        let (cookie, _) = cookie.split_once(';').unwrap();
+        Console {
+            port: self.port,
+            headers: format!("{JSON}\r\nCookie: {cookie}"),
+        }
     }
 
     /// The status, the head and the body.
     fn send(&self, line: &str, headers: &str, body: &str) -> (u16, String, String) {
-        let (mut stream, length) = (http::connect(self.0).unwrap(), body.len());
+        let (mut stream, length) = (http::connect(self.port).unwrap(), body.len());
         let request =
             format!("{line} HTTP/1.0\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}");
         // A server that responds early resets the connection after its response.
@@ -52,7 +74,7 @@ impl Console {
 
     /// The body, or the error with its status.
     pub(super) fn call(&self, method: &str, path: &str, body: &str) -> Result<Value, String> {
-        match self.send(&format!("{method} /api/v1/{path}"), JSON, body) {
+        match self.send(&format!("{method} /api/v1/{path}"), &self.headers, body) {
             (200, _, body) => Ok(serde_json::from_str(&body).unwrap()),
             (status, _, body) => Err(format!("{status} {body}")),
         }
@@ -63,7 +85,7 @@ impl Console {
     }
 
     /// Plans an action on mirror `m`, and returns the body that starts it.
-    fn plan(&self, mut request: Value) -> Value {
+    pub(super) fn plan(&self, mut request: Value) -> Value {
         request["mirror"] = json!("m");
         let plan = wait::until(SETTLE_LIMIT, "a plan", || {
             self.post("plans", request.clone())
@@ -72,7 +94,7 @@ impl Console {
     }
 
     #[track_caller]
-    fn until(&self, path: &str, text: &str) -> Value {
+    pub(super) fn until(&self, path: &str, text: &str) -> Value {
         wait::until(SETTLE_LIMIT, text, || {
             let body = self.call("GET", path, "")?;
             let found = body.to_string().contains(text);
@@ -81,7 +103,7 @@ impl Console {
     }
 
     /// Starts a job and returns its path.
-    fn start_job(&self, start: Value) -> String {
+    pub(super) fn start_job(&self, start: Value) -> String {
         format!(
             "jobs/{}",
             self.post("jobs", start).unwrap()["id"].as_str().unwrap()
@@ -89,12 +111,12 @@ impl Console {
     }
 
     #[track_caller]
-    fn run(&self, request: Value) -> Value {
+    pub(super) fn run(&self, request: Value) -> Value {
         self.until(&self.start_job(self.plan(request)), "succeeded")
     }
 }
 
-fn produce(tarn: &Tarn, topic: &str, values: &[&[u8]]) {
+pub(super) fn produce(tarn: &Tarn, topic: &str, values: &[&[u8]]) {
     let results = librdkafka::produce(&tarn.bootstrap(), topic, 0, values, &[]).unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
@@ -172,8 +194,23 @@ fn only_allowed_truststores_are_read(console: &Console) {
     }
 }
 
+fn a_preview_shows_values_except_secrets(console: &Console, source: &str) {
+    let config = format!(
+        "sasl.mechanism=PLAIN\nsecurity.protocol=SASL_PLAINTEXT\nsasl.jaas.config=org.apache.\
+         kafka.common.security.plain.PlainLoginModule required username=super \
+         password=\"{PASSWORD}\";\nmirror.acl.sync.enable=false"
+    );
+    let request = json!({"action": "create", "mirror": "m", "source": source, "config": config});
+    let plan = console.post("plans", request).unwrap().to_string();
+    for shown in ["sasl.mechanism=PLAIN", "sasl.jaas.config=(hidden)"] {
+        assert!(plan.contains(shown) && !plan.contains(PASSWORD), "{plan}");
+    }
+}
+
 #[test]
 fn requests_from_other_sites_and_bad_input_are_rejected() {
+    let settings = guarded(&["super"]);
+    let source = Tarn::start_with(&settings.pairs());
     let (_tarn, console) = Console::start();
     let (status, head, _) = console.send("GET /", "Host: dr.example:8443", "");
     assert_eq!(status, 200);
@@ -181,7 +218,8 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
         head.contains("content-security-policy: default-src 'none'"),
         "{head}"
     );
-    let create = r#"{"action":"create","mirror":"m","source":"localhost:1"}"#;
+    let create = json!({"action": "create", "mirror": "m", "source": source.bootstrap()});
+    let create = create.to_string();
     let plans = "POST /api/v1/plans";
     for (line, headers, expected) in [
         (plans, &*format!("{JSON}\r\nOrigin: http://localhost"), 200),
@@ -198,7 +236,7 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
         ("GET /api/v1/mirrors/m/report?format=pdf", JSON, 400),
         ("GET /../Cargo.toml", JSON, 404),
     ] {
-        let body = if line == plans { create } else { "" };
+        let body = if line == plans { &create } else { "" };
         let (status, head, body) = console.send(line, headers, body);
         assert_eq!(status, expected, "{line} {headers}: {body}");
         assert!(
@@ -250,16 +288,7 @@ fn requests_from_other_sites_and_bad_input_are_rejected() {
         );
     }
     only_allowed_truststores_are_read(&console);
-    let config = "sasl.mechanism=PLAIN\nsecurity.protocol=SASL_PLAINTEXT\nsasl.jaas.config=\
-        org.apache.kafka.common.security.plain.PlainLoginModule required \
-        username=a password=secret;";
-    let request =
-        json!({"action": "create", "mirror": "m", "source": "localhost:1", "config": config});
-    let plan = console.post("plans", request).unwrap().to_string();
-    assert!(
-        plan.contains("sasl.jaas.config") && !plan.contains("secret"),
-        "{plan}"
-    );
+    a_preview_shows_values_except_secrets(&console, &settings.bootstrap("USERS"));
 }
 
 #[test]
@@ -276,6 +305,8 @@ fn a_job_runs_once_needs_its_confirmation_and_rolls_back_at_a_shutdown() {
     console.run(json!({"action": "add", "topics": ["t", "slow"]}));
     console.until("mirrors/m/topics/t", r#""destinationOffset":1"#);
     commands_are_equivalent(&console);
+    let (_, head, _) = console.send("GET /api/v1/mirrors/m/report", JSON, "");
+    assert!(head.contains(r#"filename="tarn-report-m.html""#), "{head}");
     large_requests_are_bounded(&console);
 
     let start = console.plan(json!({"action": "failover", "topics": ["t"], "consistent": true}));
@@ -415,9 +446,9 @@ fn the_demo_is_ready_without_a_warning_and_has_a_synced_group() {
         let port = rest.and_then(|it| it.split_once('\n')?.0.parse().ok());
         port.ok_or(output.clone())
     });
-    Console(port).until("mirrors/demo/topics", "orders");
+    Console::at(port).until("mirrors/demo/topics", "orders");
     wait::until(SETTLE_LIMIT, "a check without a warning", || {
-        let check = Console(port).call("GET", "mirrors/demo/check", "")?;
+        let check = Console::at(port).call("GET", "mirrors/demo/check", "")?;
         // The free space depends on the machine.
         let is_fine = |item: &Value| item["status"] == "pass" || item["id"] == "disk";
         let has_passed = check["items"].as_array().unwrap().iter().all(is_fine);

@@ -1,5 +1,5 @@
 //! Runs `tests/console/scenario.js` in Chromium, against Kafka and three nodes with TLS, SCRAM and
-//! ACLs.
+//! ACLs. The consoles use HTTPS. Kafka needs SASL, and a second source is Tarn with TLS.
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
@@ -10,6 +10,7 @@ use tarn_tests::ports::{free_port, placements};
 use tarn_tests::raw::RawClient;
 use tarn_tests::sasl::{SCRAM_MODULE, set_scram_user};
 use tarn_tests::settings::Settings;
+use tarn_tests::tarn::Tarn;
 
 use super::script::Browser;
 use crate::security::AUTHORIZER;
@@ -69,7 +70,19 @@ fn an_operator_fails_over_from_a_killed_kafka_and_back_in_a_browser() {
         );
     let mut kafka = Kafka::start_with(KAFKA_CURRENT, &source.pairs());
     let mut nodes = start_nodes(&authority, ports);
+    let of_home = Settings::default()
+        .listener("USERS", "SSL")
+        .with("", authority.issue("home").keystore(Store::Inline))
+        .set("mirror.check.min.disk.free.percent", 0)
+        .set("mirror.state.topic.num.partitions", 1)
+        .set("offsets.topic.num.partitions", 1);
+    let mut home = Tarn::start_with(&of_home.pairs());
+    let truststore = authority.truststore(Store::Inline).into_iter();
+    let truststore = String::from_iter(truststore.map(|(key, value)| format!("{key}={value}\n")));
     let world = json!({
+        "home": of_home.bootstrap("USERS"),
+        "truststore": truststore,
+        "plainAddress": nodes.node(2).bootstrap(),
         "consoles": ports.map(|port| format!("https://localhost:{port}/")),
         "source": source.bootstrap("USERS"),
         "password": PASSWORD,
@@ -79,6 +92,10 @@ fn an_operator_fails_over_from_a_killed_kafka_and_back_in_a_browser() {
             ("kafka", "kill") => kafka.kill(),
             ("kafka", "restart") => kafka.restart(),
             ("tarn", "kill") => nodes.node(fields["node"].as_i64().unwrap() as i32).kill(),
+            ("home", "kill") => home.kill(),
+            ("home", "restart") => home.restart(),
+            ("home", "run") => return json!(home.subcommand_ok(fields["line"].as_str().unwrap())),
+            ("home", _) => return home.cluster().call(operation, fields),
             ("kafka", _) => return kafka.cluster().call(operation, fields),
             _ => return nodes.cluster().call(operation, fields),
         }

@@ -35,7 +35,7 @@ struct Step {
     warns: bool,
 }
 
-const STEPS: [Step; 8] = [
+const STEPS: [Step; 7] = [
     Step {
         situation: "healthy",
         enter: Site::mirror,
@@ -77,13 +77,6 @@ const STEPS: [Step; 8] = [
         enter: Site::begin_failback,
         state: "Mirror m is failing back to Kafka.",
         command: "failback m --all --to-command-config FILE",
-        warns: false,
-    },
-    Step {
-        situation: "failedBack",
-        enter: Site::fail_back,
-        state: "Mirror m has failed back to Kafka.",
-        command: "failback m --all --resume-mirroring --to-command-config FILE",
         warns: false,
     },
     Step {
