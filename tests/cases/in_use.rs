@@ -17,13 +17,14 @@ mod tenants;
 mod topics;
 mod transcript;
 
-use tarn_model::in_use::outage::Phase;
-use tarn_model::operator::CtrlC;
+use tarn_model::Random;
+use tarn_model::in_use::outage::{Answers, Phase};
+use tarn_model::operator::{CtrlC, Milestone};
 
 use self::plan::{Feature, Outage, Plan};
 use crate::cluster::kills::number_of;
 
-/// Runs a plan on one broker. Ctrl-C comes at these requests of a resumption, after these delays.
+/// Runs a plan on one broker. Ctrl-C comes so many requests after a cutover, with these delays.
 fn check(seed: u64, outage: Outage, features: &[Feature], ctrl_c: &[(usize, u64)]) {
     let presses = ctrl_c.iter().map(|&(requests, delay_ms)| CtrlC {
         requests,
@@ -35,7 +36,8 @@ fn check(seed: u64, outage: Outage, features: &[Feature], ctrl_c: &[(usize, u64)
         has_default_mirror: false,
         outage,
         second_failure: None,
-        ctrl_c: Vec::from_iter(presses.map(|ctrl_c| (Phase::Resume, ctrl_c))),
+        ctrl_c: Vec::from_iter(presses.map(|it| (Phase::After(Milestone::Cutover), it))),
+        answers: Answers::draw(&mut Random(seed)),
         features: features.iter().copied().collect(),
     };
     seeds::run_all(&[seed], 1, |_| plan.clone(), incident::run);
@@ -59,7 +61,7 @@ fn a_false_alarm_harms_no_application() {
 fn an_outage_under_streams_harms_no_application() {
     use Feature::{SizeLimit, Streams, Table, TimeLimit};
     let features = [TimeLimit, SizeLimit, Table, Streams];
-    check(120, Outage::Real, &features, &[(56, 0)]);
+    check(120, Outage::Real, &features, &[(16, 0)]);
 }
 
 #[test(Long)]

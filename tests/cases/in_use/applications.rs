@@ -2,7 +2,7 @@
 //! it has nothing left to do. Only Streams can keep running between the calls.
 
 use anyhow::ensure;
-use tarn_model::in_use::{DAY_MS, HOUR_MS, Ledger, Message, Side, Topic, now_ms, table_of};
+use tarn_model::in_use::{DAY_MS, HOUR_MS, Ledger, Message, Side, Topic, now_ms};
 
 use super::java::{MirrorMaker, REPARTITION, STREAMS_GROUP, Streams};
 use super::plan::{Feature, Plan};
@@ -117,8 +117,8 @@ impl Applications {
         );
     }
 
-    /// As [`Applications::produce`], with too little for retention to delete anything. Only a
-    /// producer that has not left Kafka since the failover `may_be_fenced`.
+    /// As [`Applications::produce`], with too little for retention to delete anything. A producer
+    /// `may_be_fenced` if it has not left Kafka since the failover, or writes during a failback.
     pub(super) fn produce_a_little(&mut self, site: &Site, topics: &[Topic], may_be_fenced: bool) {
         self.round += 1;
         for &topic in topics {
@@ -201,16 +201,6 @@ impl Applications {
             (format!("guest-{previous}"), None),
         ];
         Vec::from(entries.map(|(key, number)| Message::keyed(key, number, timestamp_ms)))
-    }
-
-    /// Writes the latest value of every profile again. The ledger has those values already.
-    pub(super) fn rewrite_profiles(&self, site: &Site) {
-        note!("* The latest profiles are written on {:?}", site.side);
-        let mut messages = Vec::new();
-        for (key, number) in table_of(self.ledger.messages(Topic::Profiles)) {
-            messages.push(Message::keyed(key.to_owned(), number, now_ms()));
-        }
-        site.append(Topic::Profiles.name(), &messages);
     }
 
     /// Runs the applications that write a result for each input: the billing group, and Streams.

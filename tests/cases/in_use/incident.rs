@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tarn_model::in_use::outage::{Habits, Operator, Phase, Step, shows_writes_on_kafka};
-use tarn_model::in_use::{Bounds, DRY_RUN, Result, Topic};
+use tarn_model::in_use::outage::{
+    Habits, Operator, Phase, Scene as _, Step, shows_writes_on_kafka,
+};
+use tarn_model::in_use::{Bounds, Result, Topic};
 use tarn_tests::driver::Cluster;
 use tarn_tests::link::Condition;
 use tarn_tests::wait;
@@ -20,23 +22,32 @@ const COPY_LIMIT: Duration = Duration::from_secs(90);
 /// Panics if the oracle finds a harm, which keeps the directories of both clusters.
 pub(super) fn run(plan: &Plan) {
     let mut scene = Scene::start(plan);
-    let mut bounds = passed(run_outage(&mut scene, plan.second_failure));
-    if plan.second_failure == Some(Moment::Resumed) {
-        bounds.include(passed(run_outage(&mut scene, None)));
+    let mut operator = Operator::new(Habits {
+        ctrl_c: plan.ctrl_c.clone(),
+        answers: plan.answers,
+        ..Habits::default()
+    });
+    scene.mirror_a_backlog();
+    let mut bounds = passed(run_outage(&mut scene, &mut operator, plan.second_failure));
+    if plan.repeats() {
+        if plan.last_milestone().is_none() {
+            scene.mirror_a_backlog();
+        }
+        bounds.include(passed(run_outage(&mut scene, &mut operator, None)));
     }
     passed(scene.judge(&bounds));
     scene.fixture.check_tarn();
 }
 
-/// Leads from a healthy mirror to a healthy mirror, and returns what the plans have announced.
-fn run_outage(scene: &mut Scene, second_failure: Option<Moment>) -> Result<Bounds> {
-    let mut operator = Operator::new(Habits {
-        ctrl_c: scene.plan.ctrl_c.clone(),
-        ..Habits::default()
-    });
-    scene.mirror_a_backlog();
+/// Leads to a healthy mirror, or to the milestone of a second failure. Returns the bounds that the
+/// applications must keep.
+fn run_outage(
+    scene: &mut Scene,
+    operator: &mut Operator,
+    second_failure: Option<Moment>,
+) -> Result<Bounds> {
     scene.fixture.set_link(Condition::Closed);
-    if !scene.plan.has(Feature::NoLoss) {
+    if !scene.plan.has(Feature::NoLoss) && scene.has_returned() {
         scene.work_unmirrored();
     }
     scene.stop_kafka();
@@ -59,17 +70,26 @@ fn run_outage(scene: &mut Scene, second_failure: Option<Moment>) -> Result<Bound
     let mut pending = second_failure.filter(is_on_way_back);
     while let Some(step) = operator.next_step(scene)? {
         if let Some(moment) = pending
-            && fail_if_due(scene, &mut operator, moment, &step)?
+            && fail_if_due(scene, operator, moment, &step)?
         {
             pending = None;
             operator.progress.excuse();
         } else {
-            operator.follow(scene, &step)?;
+            let outcome = operator.follow(scene, &step)?;
+            let ends_early = pending.is_some() && scene.plan.last_milestone().is_some();
+            if ends_early && outcome.report["cutOver"] == true {
+                scene.stop_on_tarn()?;
+                if pending.take() == Some(Moment::AfterMove) {
+                    // The status says to start the applications on Kafka.
+                    operator.next_step(scene)?;
+                }
+                break;
+            }
         }
     }
     assert_eq!(pending, None, "the advice has never reached this moment");
     scene.applications.stop_streams(&scene.fixture.kafka);
-    Ok(operator.bounds)
+    Ok(operator.take_bounds())
 }
 
 /// Causes the second failure if this step begins its moment, and returns whether it has done so.
@@ -87,13 +107,12 @@ fn fail_if_due(
             operator.await_verdict(scene, "no step", |verdict| verdict["action"].is_null())?;
             scene.is_paused = false;
         }
-        (Moment::DuringCopy, Phase::Failback) if operator.preview(scene, step)? => {
-            interrupt_copy(scene, &(step.line.replace(DRY_RUN, "") + " --yes"));
+        (Moment::DuringCopy, Phase::Failback) => {
+            let Some(line) = operator.preview(scene, step)? else {
+                return Ok(false);
+            };
+            interrupt_copy(scene, &format!("{line} --yes"));
             scene.work_after_failover();
-        }
-        (Moment::BeforeResume, Phase::Resume) => {
-            scene.fixture.set_link(Condition::Closed);
-            scene.fixture.crash_tarn();
         }
         _ => return Ok(false),
     }

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tarn_model::operator::CtrlC;
+use tarn_model::operator::{CtrlC, Milestone};
 use tarn_tests::link::{Direction, Link};
 
 /// The requests of one command to Tarn.
@@ -17,6 +17,8 @@ pub(super) struct Requests {
     pub(super) count: usize,
     pub(super) is_interrupted: bool,
     ctrl_c: Option<CtrlC>,
+    /// No request counts toward the Ctrl-C before this one.
+    awaited: Option<Milestone>,
     apis: BTreeSet<i16>,
     /// The command, once its signal is under way.
     pid: Option<Pid>,
@@ -46,6 +48,10 @@ impl Keyboard {
             let api_key = i16::from_be_bytes([frame[0], frame[1]]);
             let mut requests = shared.lock().expect("not poisoned");
             requests.count += 1;
+            requests.awaited.take_if(|it| it.is_reached_by(frame));
+            if requests.awaited.is_some() {
+                return;
+            }
             let is_new_api = requests.apis.insert(api_key);
             if let Some(ctrl_c) = requests.ctrl_c.take_if(|it| it.is_due(is_new_api)) {
                 let text = fs::read_to_string(&pid_file).expect("the id of the command");
@@ -61,12 +67,19 @@ impl Keyboard {
         self.link.bootstrap()
     }
 
+    /// Applies to the next command with a Ctrl-C.
+    pub(super) fn count_from(&self, milestone: Option<Milestone>) {
+        self.requests.lock().expect("not poisoned").awaited = milestone;
+    }
+
     /// Prepares for the next command, and returns the requests since the last call.
     pub(super) fn reset(&self, ctrl_c: Option<CtrlC>) -> Requests {
+        let mut requests = self.requests.lock().expect("not poisoned");
         let next = Requests {
             ctrl_c,
+            awaited: ctrl_c.and(requests.awaited),
             ..Requests::default()
         };
-        std::mem::replace(&mut self.requests.lock().expect("not poisoned"), next)
+        std::mem::replace(&mut requests, next)
     }
 }

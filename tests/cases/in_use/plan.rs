@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tarn_model::Random;
 use tarn_model::in_use::Topic;
-use tarn_model::in_use::outage::Phase;
-use tarn_model::operator::CtrlC;
+use tarn_model::in_use::outage::{Answers, Phase};
+use tarn_model::operator::{CtrlC, Milestone};
 
 use super::seeds::CYCLE;
 
@@ -30,8 +30,10 @@ pub(super) enum Moment {
     BeforeCopy,
     /// The same in the middle of the copy, whose command is killed.
     DuringCopy,
-    /// The applications are back on Kafka. The link breaks, and Tarn crashes.
-    BeforeResume,
+    /// The failback is interrupted at its cutover, and the whole outage happens again.
+    AfterCutover,
+    /// The same once the groups are moved, and the applications have worked on Kafka.
+    AfterMove,
     /// Mirroring has resumed, and the whole outage happens again.
     Resumed,
 }
@@ -84,14 +86,15 @@ const OUTAGES: [Outage; 6] = [
     Outage::ConsumersMoved,
 ];
 
-/// The moments take turns in the second half of a cycle. A false alarm has no copy, and gets only
-/// the first and the last moment.
-const MOMENTS: [Moment; 5] = [
+/// The moments take turns in the second half of a cycle, each with two seeds. A false alarm has no
+/// copy, and gets only the first and the fourth moment.
+const MOMENTS: [Moment; 6] = [
     Moment::FailedOver,
     Moment::BeforeCopy,
     Moment::DuringCopy,
-    Moment::BeforeResume,
     Moment::Resumed,
+    Moment::AfterCutover,
+    Moment::AfterMove,
 ];
 
 /// The first seeds of a cycle get these features in turn. Any seed also gets each feature with a
@@ -130,13 +133,13 @@ const EXCLUSIVE: [[Feature; 2]; 4] = [
     [Feature::Crash, Feature::DedicatedController],
 ];
 
-/// The commands that Ctrl-C interrupts, each with about its number of requests. Resuming has the
-/// most steps that depend on each other, so it counts twice.
+/// The commands and the parts of a failback that Ctrl-C interrupts, each with about its number of
+/// requests.
 const INTERRUPTED: [(Phase, usize); 4] = [
     (Phase::Other, 20),
     (Phase::Failback, 150),
-    (Phase::Resume, 60),
-    (Phase::Resume, 60),
+    (Phase::After(Milestone::Cutover), 40),
+    (Phase::After(Milestone::Move), 30),
 ];
 
 /// The topics that the producer writes to if the plan has their feature.
@@ -160,6 +163,7 @@ pub(super) struct Plan {
     /// Each interrupts one command of its kind, in this order. The requests for the plan of a
     /// failback do not count.
     pub(super) ctrl_c: Vec<(Phase, CtrlC)>,
+    pub(super) answers: Answers,
     pub(super) features: BTreeSet<Feature>,
 }
 
@@ -171,8 +175,9 @@ impl Plan {
             brokers: if turn % 7 == 6 { 3 } else { 1 },
             has_default_mirror: (turn / OUTAGES.len()).is_multiple_of(2),
             outage: OUTAGES[turn % OUTAGES.len()],
-            second_failure: has_second_failure.then_some(MOMENTS[turn % MOMENTS.len()]),
+            second_failure: has_second_failure.then_some(MOMENTS[turn / 2 % MOMENTS.len()]),
             ctrl_c: Vec::new(),
+            answers: Answers::draw(&mut Random(!seed)),
             features: BTreeSet::new(),
         };
         if let Some((feature, _)) = FEATURES.get(turn) {
@@ -188,26 +193,43 @@ impl Plan {
             let (step, requests) = random.pick(INTERRUPTED);
             plan.ctrl_c.push((step, CtrlC::draw(&mut random, requests)));
         }
+        if let Some(milestone) = plan.last_milestone() {
+            let at_once = CtrlC {
+                requests: 0,
+                new_apis: 0,
+                delay_ms: 0,
+            };
+            plan.ctrl_c.insert(0, (Phase::After(milestone), at_once));
+        }
+        // Other offsets would make that reader skip records, as the error says.
+        plan.answers.keeps_offsets |= plan.has(Feature::MovingStoredOffsets);
         plan
+    }
+
+    /// Where the first failback ends, if Kafka fails again before its truncation.
+    pub(super) fn last_milestone(&self) -> Option<Milestone> {
+        match self.second_failure? {
+            Moment::AfterCutover => Some(Milestone::Cutover),
+            Moment::AfterMove => Some(Milestone::Move),
+            _ => None,
+        }
+    }
+
+    /// Whether a second failover follows.
+    pub(super) fn repeats(&self) -> bool {
+        self.second_failure == Some(Moment::Resumed) || self.last_milestone().is_some()
     }
 
     fn add_if_it_fits(&mut self, feature: Feature) {
         let is_real = self.outage == Outage::Real;
-        let repeats = self.second_failure == Some(Moment::Resumed);
+        let repeats = self.repeats();
         let fits = match feature {
             Feature::Crash => is_real && self.brokers == 1,
             Feature::MovingStoredOffsets => is_real && !repeats && !self.has_default_mirror,
             Feature::NewTopic => !repeats,
             Feature::ExcludedTopic => self.moves_producer() && !repeats,
-            Feature::IdleTopic => self.moves_producer(),
-            // If Tarn gets a later value of the producer's key, only --accept-removal proceeds.
-            Feature::ForgottenProducer => {
-                let returns_to_tarn = matches!(
-                    self.second_failure,
-                    Some(Moment::BeforeCopy | Moment::DuringCopy)
-                );
-                self.moves_producer() && !returns_to_tarn
-            }
+            Feature::IdleTopic | Feature::ForgottenProducer => self.moves_producer(),
+
             _ => true,
         };
         let is_excluded = EXCLUSIVE

@@ -3,9 +3,9 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use tarn_model::in_use::outage::{self, Step};
+use tarn_model::in_use::outage::{self, Phase, Step};
 use tarn_model::in_use::{
-    Bounds, Clusters, Message, Outcome, Result, Side, Topic, Work, judge, now_ms,
+    Bounds, Clusters, Ledger, Message, Outcome, Result, Side, Topic, Work, judge, now_ms,
 };
 use tarn_model::operator::CtrlC;
 
@@ -46,6 +46,8 @@ pub(super) struct Scene {
     pub(super) applications: Applications,
     /// Whether the applications have been told to use Kafka again since the last failover.
     has_returned: bool,
+    /// Whether a failback has begun since then, so that Tarn may reject a write.
+    may_be_cut_over: bool,
     /// While this is set, no round is due.
     pub(super) is_paused: bool,
     /// Where the producer runs, unless it is stopped.
@@ -72,6 +74,7 @@ impl Scene {
             plan: plan.clone(),
             applications: Applications::start(plan, &fixture.kafka),
             has_returned: true,
+            may_be_cut_over: false,
             is_paused: false,
             producer: Some(Side::Kafka),
             consumers: Some(Side::Kafka),
@@ -148,6 +151,7 @@ impl Scene {
     pub(super) fn move_applications(&mut self) {
         let side_of = |has_moved: bool| Some(if has_moved { Side::Tarn } else { Side::Kafka });
         self.has_returned = false;
+        self.may_be_cut_over = false;
         self.producer = side_of(self.plan.moves_producer());
         self.consumers = side_of(self.plan.moves_consumers());
         self.is_idle = self.plan.has(Feature::IdleTopic);
@@ -194,7 +198,11 @@ impl Scene {
             return false;
         }
         let has_returned = self.has_returned;
-        let may_be_fenced = |side| side == Side::Kafka && !has_returned;
+        let may_be_cut_over = self.may_be_cut_over;
+        let may_be_fenced = |side| match side {
+            Side::Kafka => !has_returned,
+            Side::Tarn => may_be_cut_over,
+        };
         if let Some(side) = self.producer {
             let topics = self.written_topics();
             let site = self.fixture.site(side);
@@ -302,15 +310,18 @@ impl outage::Scene for Scene {
     fn take(
         &mut self,
         step: &Step,
-        ctrl_c: Option<CtrlC>,
+        ctrl_c: Option<(Phase, CtrlC)>,
         mut watch: impl FnMut(&mut Self) -> Result,
     ) -> Result<Outcome> {
-        self.is_idle &= !step.phase.has_plan();
+        self.is_idle &= step.phase != Phase::Failback;
+        self.may_be_cut_over |= step.phase == Phase::Failback;
         // The next round overlaps even a short command. Slow applications keep their pace.
         if !self.plan.has(Feature::SlowProducer) {
             self.next_round_at = Instant::now();
         }
         let shell = self.fixture.shell.clone();
+        shell.count_from(ctrl_c.and_then(|(part, _)| part.milestone()));
+        let ctrl_c = ctrl_c.map(|(_, ctrl_c)| ctrl_c);
         Ok(shell.run_while(&step.line, ctrl_c, || {
             if self.work_if_due() {
                 passed(watch(self));
@@ -361,13 +372,17 @@ impl outage::Scene for Scene {
         Ok(())
     }
 
-    fn rewrite_table(&mut self) -> Result {
-        self.applications.rewrite_profiles(&self.fixture.tarn);
-        Ok(())
+    fn delete_on_tarn(&mut self, topic: &str) -> Result {
+        self.run(&format!("tarn topic delete {topic} --yes"))
+            .map(drop)
     }
 
-    fn delete_on_tarn(&mut self, topic: Topic) -> Result {
-        self.run(&format!("tarn topic delete {} --yes", topic.name()))
-            .map(drop)
+    fn ledger(&mut self) -> &mut Ledger {
+        &mut self.applications.ledger
+    }
+
+    fn messages(&self, side: Side, topic: Topic) -> Result<Vec<Message>> {
+        let records = self.fixture.site(side).log(topic.name()).records;
+        Ok(Vec::from_iter(records.into_iter().map(|(_, it)| it)))
     }
 }

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use tarn_model::in_use::{Outcome, with_option};
-use tarn_model::operator::CtrlC;
+use tarn_model::operator::{CtrlC, Milestone};
 use tarn_tests::process::{self, Process};
 use tarn_tests::tarn::{Tarn, program};
 
@@ -72,6 +72,11 @@ impl Shell {
     /// Runs a command with `--json`, and leaves it out of the transcript.
     pub(super) fn poll(&self, line: &str) -> Outcome {
         outcome_of(self.command(&with_option(line, "--json"), ""))
+    }
+
+    /// The Ctrl-C of the next command waits for this request.
+    pub(super) fn count_from(&self, milestone: Option<Milestone>) {
+        self.keyboard.count_from(milestone);
     }
 
     /// Runs a command with `--json`, and repeats `work` until it has ended.

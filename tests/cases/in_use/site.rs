@@ -30,6 +30,7 @@ const SESSION_MS: i32 = 1_200_000;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+const POLICY_VIOLATION: i16 = 44;
 
 #[derive(Clone, Copy)]
 pub(super) struct Broker {
@@ -284,7 +285,7 @@ impl Site {
         let name = raw::Topic::Name(topic.to_owned());
         let response = raw::produce(&mut client, &name, 0, batch.clone(), -1, 9)?;
         let produced = response.context("no response")?;
-        if produced.code == TOPIC_AUTHORIZATION_FAILED {
+        if [TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION].contains(&produced.code) {
             return Ok(false);
         }
         ensure!(produced.code == 0, "{produced:?}");

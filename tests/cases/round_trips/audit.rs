@@ -52,6 +52,12 @@ impl Auditor {
         self.is_total_excused = true;
     }
 
+    /// Accepts any results of the inputs that a topic has, because its state was given up.
+    pub(super) fn excuse_all(&mut self, snapshot: &Snapshot, topic: &str) {
+        let records = snapshot.topics[topic].records();
+        self.excused.extend(records.map(|record| record.number()));
+    }
+
     /// The applications must have processed all of their input. Returns the broken promises.
     fn audit(&mut self, names: &Names, snapshot: &Snapshot, promise: Promise) -> Vec<String> {
         let in_log = |topic| {

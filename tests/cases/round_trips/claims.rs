@@ -21,9 +21,7 @@ pub(super) enum Claim {
     Records,
     /// The records that only Kafka has are counted correctly.
     KafkaOnly,
-    /// A key that was written or deleted on Tarn has the same state on Kafka.
-    Updates,
-    /// A table is equal on both clusters, or is named.
+    /// Kafka has Tarn's table, or else its own if the operator has chosen that.
     Tables,
     /// A group neither skips nor repeats records.
     Positions,
@@ -31,7 +29,7 @@ pub(super) enum Claim {
     LeftBehind,
     /// A failback that another one has replaced stops, and writes nothing more.
     Fencing,
-    /// Repeating a failback to resume mirroring changes nothing on Kafka.
+    /// Repeating a finished failback changes nothing on Kafka.
     Repetition,
 }
 

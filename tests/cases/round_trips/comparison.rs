@@ -23,6 +23,8 @@ pub(super) struct Comparison<'a> {
     pub(super) now_ms: i64,
     pub(super) reports: &'a [Value],
     pub(super) consent: Consent,
+    /// The topics of which the operator has chosen Kafka's table.
+    pub(super) kept_tables: &'a BTreeSet<String>,
 }
 
 fn texts<'a>(records: impl IntoIterator<Item = &'a Record>) -> Vec<&'a str> {
@@ -77,9 +79,8 @@ impl Comparison<'_> {
     }
 
     /// Whether a difference is named, and the operator has not asked the failback to remove it.
-    pub(super) fn is_left_behind(&self, kind: &str, name: &str) -> bool {
+    fn is_left_behind(&self, kind: &str, name: &str) -> bool {
         let has_consent = match kind {
-            "table" => self.consent.tables,
             "topic" => self.consent.new_topics,
             "config" => self.consent.configs,
             _ => self.consent.acls,
@@ -119,19 +120,14 @@ impl Comparison<'_> {
     }
 
     fn judge_table(&self, name: &str, state: &TopicState, copy: &TopicState, claims: &mut Claims) {
-        let (expected, actual) = (state.table(), copy.table());
-        let at_failover = self.failed_over.topics.get(name).map(TopicState::table);
-        let at_failover = at_failover.unwrap_or_default();
-        for key in BTreeSet::from_iter(expected.keys().chain(actual.keys())) {
-            let (expected, actual) = (expected.get(key), actual.get(key));
-            let detail = format!("key {key} of {name} is {actual:?} instead of {expected:?}");
-            if expected == actual {
-                continue;
-            } else if expected != at_failover.get(key) {
-                claims.violate(Claim::Updates, detail);
-            } else if !self.is_left_behind("table", name) {
-                claims.violate(Claim::Tables, detail);
-            }
+        let chosen = match self.kept_tables.contains(name) {
+            true => &self.returned.topics[name],
+            false => state,
+        };
+        let (expected, actual) = (chosen.table(), copy.table());
+        if expected != actual {
+            let detail = format!("{name} is {actual:?} instead of {expected:?}");
+            claims.violate(Claim::Tables, detail);
         }
     }
 

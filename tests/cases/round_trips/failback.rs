@@ -1,11 +1,10 @@
 //! The way from Tarn back to Kafka, by an operator who follows the remedies of the command.
 
-use std::sync::LazyLock;
-use std::thread::sleep;
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread::{self, sleep};
 
 use serde_json::{Value, json};
 use tarn_tests::process::{self, Process};
-use tarn_tests::tarn::program;
 use tarn_tests::wait;
 
 use super::audit::Promise;
@@ -21,16 +20,6 @@ use super::snapshot::{Record, Snapshot, now_ms};
 use super::standby::{Outcome, PROBE_PAUSE, Standby};
 use crate::fixture::unique;
 
-/// `TARN_BIN` can name a release that lacks the flags.
-static HAS_CONSENT_FLAGS: LazyLock<bool> = LazyLock::new(|| {
-    let mut help = std::process::Command::new(program());
-    help.args(["mirror", "failback", "--help"]);
-    process::run(help, LIMIT)
-        .unwrap()
-        .stdout
-        .contains("--reconcile-tables")
-});
-
 struct Operator<'s, 'a> {
     scene: &'s mut Scene<'a>,
     consent: Consent,
@@ -38,6 +27,12 @@ struct Operator<'s, 'a> {
     has_member: bool,
     /// An earlier command, which may write to Kafka at any time.
     earlier: Option<Process>,
+    /// By mirror, the options that its errors have asked for.
+    answers: BTreeMap<String, String>,
+    kept_tables: BTreeSet<String>,
+    /// By mirror, the report of the latest run that has verified a copy. A later run finds the
+    /// topics mirrored.
+    reports: BTreeMap<String, Value>,
 }
 
 pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, failover: &Failover) {
@@ -52,30 +47,29 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, failover: &Failover) {
     let mut tarn = scene.tarn.settled(None);
     let mut operator = Operator {
         scene,
-        consent: if *HAS_CONSENT_FLAGS {
-            trip.consent
-        } else {
-            Consent::default()
-        },
+        consent: trip.consent,
         has_member: false,
         earlier: None,
+        answers: BTreeMap::new(),
+        kept_tables: BTreeSet::new(),
+        reports: BTreeMap::new(),
     };
     let is_new = |topic: &String| !failover.tarn.topics.contains_key(topic);
     operator.consent.new_topics &= tarn.topics.keys().any(is_new);
     let mirrors = operator.scene.standby.mirrors.clone();
     let previews = operator.fail_back(&mirrors, "--dry-run");
-    let is_rebuilt = previews
-        .iter()
-        .any(|preview| !items(&preview["rebuilt"]).is_empty());
-    let resumes = trip.resumes_at_once && !is_rebuilt && !operator.consent.new_topics;
+
     if let Some(trouble) = trip.trouble {
         operator.cause(trouble, &failover.tarn, &tarn, &returned);
     }
-    if let Some(fault) = trip.fault_during(During::Failback) {
-        operator.attempt_during(fault, &mut tarn);
-    }
-    let reports = operator.fail_back(&mirrors, if resumes { "--resume-mirroring" } else { "" });
+    let fault = trip.fault_during(During::Failback);
+    let broken = fault.map(|fault| operator.attempt_during(fault));
+    let reports = operator.fail_back(&mirrors, "");
     operator.stop_member();
+    if let Some(broken) = broken {
+        operator.add_late_record(&broken, &mut tarn);
+    }
+    let kept_tables = operator.kept_tables.clone();
     let comparison = Comparison {
         failed_over: &failover.tarn,
         tarn: &tarn,
@@ -84,13 +78,14 @@ pub(super) fn run(scene: &mut Scene<'_>, trip: &Trip, failover: &Failover) {
         now_ms: now_ms(),
         reports: &reports,
         consent: operator.consent,
+        kept_tables: &kept_tables,
     };
     judge_reports(operator.scene, &previews, &reports);
     comparison.judge(&mut operator.scene.claims);
-    operator.end_earlier_command(trip.trouble, comparison.kafka);
+    operator.end_earlier_command(comparison.kafka);
     restart_applications(operator.scene, failover, &comparison);
-    if !resumes {
-        operator.resume_mirroring();
+    if trip.repeats_failback {
+        operator.repeat_failback();
     }
 }
 
@@ -167,7 +162,7 @@ fn judge_reports(scene: &mut Scene<'_>, previews: &[Value], reports: &[Value]) {
     }
 }
 
-/// Results may be wrong for the records that only Kafka had, and in a table that was named.
+/// Results may be wrong for the records that only Kafka had, and where it keeps its table.
 fn restart_applications(scene: &mut Scene<'_>, failover: &Failover, comparison: &Comparison<'_>) {
     let topics = [Topic::Orders, Topic::Debits, Topic::Credits, Topic::Clicks];
     let topics = topics.map(|topic| scene.names.topic(topic));
@@ -179,8 +174,12 @@ fn restart_applications(scene: &mut Scene<'_>, failover: &Failover, comparison: 
             }
         }
     }
-    if comparison.is_left_behind("table", &scene.names.topic(Topic::Balances)) {
+    let is_kept = |topic| comparison.kept_tables.contains(&scene.names.topic(topic));
+    if is_kept(Topic::Balances) {
         scene.auditor.excuse_total();
+    }
+    if is_kept(Topic::Changelog) {
+        scene.auditor.excuse_all(comparison.kafka, &topics[3]);
     }
     scene.workload.run_applications(&scene.kafka);
     scene
@@ -193,9 +192,6 @@ impl Operator<'_, '_> {
         let is_first = mirror == self.scene.standby.mirrors[0];
         let flags = [
             (self.consent.tables, " --reconcile-tables"),
-            (self.consent.new_topics && is_first, " --copy-new-topics"),
-            (self.consent.configs, " --copy-configs"),
-            (self.consent.acls, " --copy-acls"),
             (self.consent.removal, " --accept-removal"),
             // The command waits this long for the member to leave.
             (self.has_member, " --timeout 5s"),
@@ -203,7 +199,35 @@ impl Operator<'_, '_> {
         let flags = flags
             .map(|(is_given, flag)| if is_given { flag } else { "" })
             .concat();
-        format!("failback {mirror} --all --quiet-period 0s --yes{flags} {mode}")
+        let Consent { configs, acls, .. } = self.consent;
+        let new_topics = self.consent.new_topics && is_first;
+        let answers = self.answers.get(mirror).map_or("", String::as_str);
+        format!(
+            "failback {mirror} --all --quiet-period 0s --yes --copy-new-topics={new_topics} \
+             --copy-configs={configs} --copy-acls={acls}{flags}{answers} {mode}"
+        )
+    }
+
+    /// Gives up the lost records and the offsets, and keeps Kafka's tables if that is offered.
+    fn answer(&mut self, mirror: &str, choices: &Value) {
+        for choice in items(choices) {
+            let offered = items(&choice["answers"]).iter();
+            let option = offered.rev().find_map(|answer| answer["option"].as_str());
+            let option = option.unwrap_or_else(|| panic!("no answer is an option: {choice}"));
+            if option == "--reconcile-tables=false" {
+                let names = items(&choice["names"]).iter();
+                self.kept_tables.extend(names.map(|it| text(it).to_owned()));
+            }
+            let answers = self.answers.entry(mirror.to_owned()).or_default();
+            assert!(!answers.contains(option), "it is still open: {choice}");
+            *answers = format!("{answers} {option}");
+        }
+    }
+
+    fn remember(&mut self, mirror: &str, report: &Value) {
+        if report["verified"] == true {
+            self.reports.insert(mirror.to_owned(), report.clone());
+        }
     }
 
     /// Returns the report for each mirror.
@@ -219,8 +243,9 @@ impl Operator<'_, '_> {
         loop {
             let (line, before) = (self.line(mirror, mode), self.scene.kafka.snapshot());
             let Outcome { code, report } = self.scene.standby.run(&line);
+            self.remember(mirror, &report);
             if code == 0 && mode != "--dry-run" {
-                return report;
+                return self.reports.get(mirror).cloned().unwrap_or(report);
             }
             let written = self.scene.kafka.snapshot().written_since(&before);
             if !written.is_empty() && self.earlier.is_none() {
@@ -229,17 +254,17 @@ impl Operator<'_, '_> {
             }
             match code {
                 0 => return report,
+                1 if !report["choices"].is_null() => self.answer(mirror, &report["choices"]),
                 1 | 2 if self.has_member => self.stop_member(),
-                1 if *HAS_CONSENT_FLAGS && !self.consent.configs => self.consent.configs = true,
-                1 if *HAS_CONSENT_FLAGS && !self.consent.removal => self.consent.removal = true,
+                1 if !self.consent.configs => self.consent.configs = true,
+                1 if !self.consent.removal => self.consent.removal = true,
                 _ => panic!("{line} exits with {code}: {}\n{report}", report["error"]),
             }
         }
     }
 
-    /// Runs the command while a cluster is half alive. It may fail, but if it succeeds, it has left
-    /// nothing to copy. Adds the record that is written during the fault to `tarn`.
-    fn attempt_during(&mut self, fault: Fault, tarn: &mut Snapshot) {
+    /// Runs the command while a cluster is half alive. It may fail.
+    fn attempt_during(&mut self, fault: Fault) -> Broken {
         let topic = self.scene.names.topic(Topic::Events);
         let mirror = self.scene.standby.mirror_of(&topic);
         let mut broken = Broken::enter(self.scene, fault);
@@ -247,16 +272,29 @@ impl Operator<'_, '_> {
             broken.write(self.scene);
         }
         let outcome = broken.run_and_heal(self.scene, &self.line(mirror, ""));
-        tarn.topics
-            .extend(self.scene.tarn.settled(Some(&[topic])).topics);
-        if outcome.code == 0 {
-            let before = self.scene.kafka.snapshot();
-            self.run_until_accepted(mirror, "");
-            let written = self.scene.kafka.snapshot().written_since(&before);
-            if !written.is_empty() {
-                let detail = format!("a verified failback had not copied {written:?}");
+        self.remember(mirror, &outcome.report);
+        broken
+    }
+
+    /// Adds the record that was written during the fault to `tarn`. Kafka must have it, unless an
+    /// election on Tarn has dropped it.
+    fn add_late_record(&mut self, broken: &Broken, tarn: &mut Snapshot) {
+        let (standby, partition) = (&self.scene.standby, &broken.partition);
+        let export = format!("truncated export {}", standby.mirror_of(&partition.topic));
+        let saved = process::run(standby.command(&export), LIMIT).unwrap();
+        let is_kept = broken.is_among(&saved.stdout) || broken.is_in(&self.scene.tarn.snapshot());
+        match broken.record_in(&self.scene.kafka.settled(None)) {
+            Some(record) => {
+                let state = tarn.topics.get_mut(&partition.topic).expect("the topic");
+                let log = &mut state.logs[partition.index];
+                (log.stable, log.end) = (record.offset + 1, record.offset + 1);
+                log.records.push(record);
+            }
+            None if is_kept => {
+                let detail = format!("Kafka lacks the last record of {partition}");
                 self.scene.claims.violate(Claim::Drained, detail);
             }
+            None => {}
         }
     }
 
@@ -320,15 +358,30 @@ impl Operator<'_, '_> {
         });
         if trouble == Trouble::Suspended {
             suspend_when_idle(&earlier);
+            let scene = &mut *self.scene;
+            scene.workload.abort_hanging_transaction(&scene.tarn);
+        } else {
+            self.overlap(mirror, &mut earlier);
         }
         self.earlier = Some(earlier);
-        self.scene
-            .workload
-            .abort_hanging_transaction(&self.scene.tarn);
+    }
+
+    /// Runs a second command. The transaction stays open until that one has stopped the first.
+    fn overlap(&mut self, mirror: &str, earlier: &mut Process) {
+        let line = self.line(mirror, "");
+        let scene = &mut *self.scene;
+        let outcome = thread::scope(|scope| {
+            let newer = scope.spawn(|| scene.standby.run(&line));
+            let status = earlier.wait(LIMIT);
+            scene.workload.abort_hanging_transaction(&scene.tarn);
+            status.expect("the earlier failback stops");
+            newer.join().expect("the command ends")
+        });
+        self.remember(mirror, &outcome.report);
     }
 
     /// Lets the earlier command run until it exits or writes.
-    fn end_earlier_command(&mut self, trouble: Option<Trouble>, verified: &Snapshot) {
+    fn end_earlier_command(&mut self, verified: &Snapshot) {
         let Some(mut earlier) = self.earlier.take() else {
             return;
         };
@@ -342,9 +395,7 @@ impl Operator<'_, '_> {
                 .ok_or_else(|| earlier.tail(5))
         });
         let code = status.and_then(|status| status.code());
-        // A command that was never suspended can end before the newer one starts.
-        let is_complete = code == Some(0) && trouble == Some(Trouble::Overlapping);
-        if !written.is_empty() || !(code == Some(2) || is_complete) {
+        if !written.is_empty() || code != Some(2) {
             let output = earlier.tail(2);
             let detail = format!("it wrote {written:?}, and has the exit code {code:?}: {output}");
             self.scene.claims.violate(Claim::Fencing, detail);
@@ -352,7 +403,7 @@ impl Operator<'_, '_> {
     }
 
     /// The applications are on Kafka already.
-    fn resume_mirroring(&mut self) {
+    fn repeat_failback(&mut self) {
         let before = self.scene.kafka.settled(None);
         let topics = Standby::delete_unrelated_topics(&before, &self.scene.tarn);
         let standby = &self.scene.standby;
@@ -363,7 +414,8 @@ impl Operator<'_, '_> {
                 .any(|topic| standby.mirror_of(topic) == *mirror)
         });
         self.consent.new_topics = false;
-        self.fail_back(&mirrors, "--resume-mirroring");
+        self.answers.clear();
+        self.fail_back(&mirrors, "");
         let after = self.scene.kafka.settled(None);
         let written = after.written_since(&before);
         if !written.is_empty() {

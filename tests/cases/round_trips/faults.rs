@@ -12,7 +12,7 @@ use super::cluster::{Cluster, LIMIT};
 use super::names::Topic;
 use super::plan::{Fault, Side, State};
 use super::scene::Scene;
-use super::snapshot::{Partition, Snapshot};
+use super::snapshot::{Partition, Record, Snapshot};
 use super::standby::{Outcome, PROBE_PAUSE, TARN_HOSTS_AFTER};
 
 /// A command that waits for the end of a fault gets it after this time.
@@ -135,10 +135,25 @@ impl Broken {
 
     /// Whether the snapshot has the record. An election may drop it.
     pub(super) fn is_in(&self, snapshot: &Snapshot) -> bool {
-        let both = snapshot.log(&self.partition).zip(self.late.as_ref());
-        both.is_some_and(|(log, (_, value))| {
-            log.records.iter().any(|record| record.text() == value)
+        self.record_in(snapshot).is_some()
+    }
+
+    /// The record, if the snapshot has it.
+    pub(super) fn record_in(&self, snapshot: &Snapshot) -> Option<Record> {
+        let (log, (offset, value)) = snapshot.log(&self.partition).zip(self.late.as_ref())?;
+        let record = log.records.iter().find(|record| record.text() == value)?;
+        Some(Record {
+            offset: *offset,
+            ..record.clone()
         })
+    }
+
+    /// Whether an export of truncated records has it.
+    pub(super) fn is_among(&self, exported: &str) -> bool {
+        let field = |(_, value): &(i64, String)| format!("\"value\":\"{value}\"");
+        self.late
+            .as_ref()
+            .is_some_and(|it| exported.contains(&field(it)))
     }
 
     pub(super) fn heal(&self, scene: &Scene<'_>) {

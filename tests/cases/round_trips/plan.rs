@@ -89,8 +89,8 @@ pub(super) struct Trip {
     pub(super) offsets_expire: bool,
     pub(super) consent: Consent,
     pub(super) trouble: Option<Trouble>,
-    /// Whether mirroring resumes with the failback, or once the applications are back on Kafka.
-    pub(super) resumes_at_once: bool,
+    /// Whether the operator repeats the failback once the applications are back on Kafka.
+    pub(super) repeats_failback: bool,
     pub(super) offset_gap: i32,
     pub(super) fault: Option<Fault>,
 }
@@ -135,7 +135,7 @@ pub(super) enum Return {
     Rebuilt(Defaults),
 }
 
-/// The flags that the operator passes to the failback.
+/// The options with which the operator agrees to the choices of the failback.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Consent {
     pub(super) tables: bool,
@@ -310,7 +310,7 @@ impl Trip {
                 removal: one_in(random, 6),
             },
             trouble: one_in(random, 2).then(|| random.pick(troubles)),
-            resumes_at_once: !one_in(random, 3),
+            repeats_failback: one_in(random, 3),
             offset_gap: 0,
             fault: None,
         }

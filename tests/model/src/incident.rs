@@ -97,6 +97,7 @@ fn apply(world: &mut World<'_>, step: Step) -> Result {
         Step::Heal => world.heal()?,
         Step::Interrupt(how, request) => world.interruption = Some((how, request)),
         Step::CountOnly(api_key) => world.host.count_only(api_key),
+        Step::StopBeforeTruncation => world.stop_before_truncation()?,
         Step::ExpectEqualOffsets => world.expect_equal_offsets()?,
         Step::Run(command) => world.run(command)?,
         Step::RejectAdd => world.expect_unreplicated_tail()?,

@@ -12,6 +12,7 @@ const NEW_APIS_MAX: usize = 4;
 const DELAY_MAX_MS: usize = 1_500;
 /// How often an advice may leave the state unchanged before that is a failure.
 const UNCHANGED_MAX: usize = 2;
+const FAILBACK_MIRROR_TOPICS: i16 = 10_023;
 
 /// Finds advice that makes no progress.
 ///
@@ -41,6 +42,37 @@ impl Progress {
     pub fn excuse(&mut self) {
         self.followed.clear();
     }
+}
+
+/// A request with which a failback enters a stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Milestone {
+    /// The first record follows. Tarn still accepts writes.
+    Copy,
+    /// Tarn rejects writes. The groups are not moved yet.
+    Cutover,
+    /// The groups are moved. Nothing is truncated yet.
+    Move,
+}
+
+impl Milestone {
+    /// Whether this is its request. The `frame` begins with the API key.
+    pub fn is_reached_by(self, frame: &[u8]) -> bool {
+        let action = match self {
+            Self::Copy => 3,
+            Self::Cutover => 11,
+            Self::Move => 4,
+        };
+        failback_action(frame) == Some(action)
+    }
+}
+
+/// The action follows the header, its empty tagged fields and the name of the mirror.
+fn failback_action(frame: &[u8]) -> Option<u8> {
+    let header = frame.strip_prefix(&FAILBACK_MIRROR_TOPICS.to_be_bytes())?;
+    let (client_id_bytes, rest) = header.get(6..)?.split_first_chunk()?;
+    let body = rest.get(i16::from_be_bytes(*client_id_bytes).max(0) as usize + 1..)?;
+    body.get(usize::from(*body.first()?)).copied()
 }
 
 /// The request of a command at which the operator presses Ctrl-C.

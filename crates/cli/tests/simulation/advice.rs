@@ -28,11 +28,11 @@ stories! {
     a_broken_standby_advises_no_command:
         BrokenStandby reaches PartlyUnreachable | NoQuorum;
     a_half_dead_source_leads_to_tarn_and_back:
-        HalfDeadSource reaches SourceDegraded | Unsalvaged | Fenced | FailedOver | FailedBack;
+        HalfDeadSource reaches SourceDegraded | Unsalvaged | Fenced | FailedOver;
     a_dead_source_leads_to_whole_transactions:
         DeadSource reaches Stalled | SourceDown | SplitBrain;
     tables_return_with_the_values_of_tarn:
-        Tables reaches Empty | FailingBack | TablesDiffer | Rebuilt;
+        Tables reaches Empty | FailingBack | Rebuilt;
     a_false_alarm_waits_for_the_source_and_then_mirrors_again:
         FalseAlarm reaches AwaitingSource | MirrorAgain;
     new_topics_return_or_stay_a_notice:
@@ -87,35 +87,6 @@ fn expect_after_failover(script: &str, expected: &[&str]) {
     });
 }
 
-#[test]
-fn records_that_follow_a_finished_copy_are_copied_before_the_applications_start_on_kafka() {
-    let script = "
-B write t 1
-run failback m --all --yes
-B write t 2
-B write t 3
-await failingBack
-print status m
-run failback m --all --yes
-await failedBack
-print status m
-A expect-distinct t 4
-B write t 4
-A write out 0
-await failedBack
-print status m
-run failback m --all --resume-mirroring --yes
-A expect-distinct t 5
-await healthy
-";
-    let expected = [
-        "To copy the records: tarn mirror failback m --all\n",
-        "Start the applications of these topics on Kafka.",
-        "Kafka lacks 1 offset that Tarn has accepted since the copy.",
-    ];
-    expect_after_failover(script, &expected);
-}
-
 /// Kafka has another topic with the name `logs`.
 #[test]
 fn new_topics_hold_up_no_failback_and_are_mirrored_afterwards() {
@@ -130,26 +101,13 @@ B write orders-dlq 0
 B write t 1
 await failedOver
 print status m
-run failback m --all --yes
-await newTopics
-print status m
-exit 1 failback m logs orders-dlq --copy-new-topics --yes
-print status m
-exit 1 failback m logs --copy-new-topics --yes
-print status m
-run failback m orders-dlq --copy-new-topics --yes
-await failedBack
-B write orders-dlq 1
+run failback m t out --yes
 await newTopics
 print status m
 run failback m orders-dlq --copy-new-topics --yes
-A expect-distinct orders-dlq 2
-await failedBack
-print status m
-run failback m --all --resume-mirroring --yes
+A expect-distinct orders-dlq 1
+expect-read-only orders-dlq
 await rebuilt
-print status m
-B write orders-dlq 2
 print status m
 B delete orders-dlq
 run add m orders-dlq
@@ -157,18 +115,15 @@ await newTopics
 print status m
 run failback m logs --release --yes
 await healthy
-B expect-distinct orders-dlq 2
+B expect-distinct orders-dlq 1
+A expect-distinct logs 1
+B write logs 0
 ";
     let expected = [
         "To return to Kafka: tarn mirror failback m --all\n",
         "tarn mirror failback m logs orders-dlq --copy-new-topics\n",
-        "tarn mirror failback m logs --copy-new-topics\n",
-        "tarn mirror failback m orders-dlq --copy-new-topics\n",
-        "tarn mirror failback m orders-dlq --copy-new-topics\n",
-        "have not returned: logs.\nStart the applications",
         "tarn topic delete orders-dlq; tarn mirror add m orders-dlq\n",
-        "Kafka lacks 1 offset",
-        "tarn mirror failback m logs --release\n",
+        "tarn mirror failback m logs --copy-new-topics\n",
     ];
     expect_after_failover(script, &expected);
 }

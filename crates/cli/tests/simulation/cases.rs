@@ -195,10 +195,10 @@ fn the_standby_listener_follows_two_failovers() {
         Run(Failover),
         Crash(B, Nodes::All, 0),
         Heal,
-        Run(Failback),
+        StopBeforeTruncation,
         Crash(B, Nodes::All, 0),
         Heal,
-        Run(FailbackAndResume),
+        Run(Failback),
         Run(Promote),
         Run(Delete),
     ]));
@@ -235,7 +235,7 @@ fn a_failback_resumes_after_any_request() {
             Commit,
             Write,
             Interrupt(interruption, request),
-            Run(FailbackAndResume),
+            Run(Failback),
         ])
     };
     interrupt_failback(41, plan);
@@ -254,11 +254,7 @@ fn distant_failback(partitions: usize, records: usize, steps: &[Step]) -> Plan {
 #[test]
 fn a_failback_over_many_connections_resumes_after_any_request() {
     interrupt_failback(151, |interruption, request| {
-        distant_failback(
-            12,
-            110,
-            &[Interrupt(interruption, request), Run(FailbackAndResume)],
-        )
+        distant_failback(12, 110, &[Interrupt(interruption, request), Run(Failback)])
     });
 }
 
@@ -281,9 +277,7 @@ fn a_distant_failback_copies_its_partitions_in_parallel() {
 /// takes one seed in `stride`.
 fn interrupt_failback(stride: usize, plan: impl Fn(Interruption, usize) -> Plan + Sync) {
     let steps = check(&plan(Interruption::Kill, usize::MAX));
-    let result = steps
-        .lines()
-        .find(|line| line.contains("FailbackAndResume exits"));
+    let result = steps.lines().find(|line| line.contains("Failback exits"));
     let requests: u64 = result.unwrap().rsplit(' ').nth(1).unwrap().parse().unwrap();
     println!("the failback sends {requests} requests");
     run_selected((0..2 * requests).step_by(stride), |seed, dir| {

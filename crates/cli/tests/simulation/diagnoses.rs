@@ -16,7 +16,7 @@ use crate::{child, run_selected};
 
 const REGENERATE: &str = "TARN_TEST_DIAGNOSES=write bin/test.sh unit diagnoses::";
 /// The number of diagnoses that the scripts reach.
-const DIAGNOSES: usize = 23;
+const DIAGNOSES: usize = 21;
 /// In a snapshot, these begin the text of a command and its JSON.
 const COMMAND_MARK: &str = "\n=== ";
 const JSON_MARK: &str = "--- json\n";

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use tarn_model::incident::{Faults, Interruption, KILLED, Link, TOOL, Unsynced};
-use tarn_model::operator::CtrlC;
+use tarn_model::operator::{CtrlC, Milestone};
 use tarn_model::{Background, Host, Output, Random};
 use tarn_server::{Config, Server};
 use tokio::signal::unix::{SignalKind, signal};
@@ -386,6 +386,12 @@ impl Faults for Simulator {
 
     fn count_only(&self, api_key: i16) {
         network().counted_api = Some(api_key);
+    }
+
+    fn count_from(&self, milestone: Option<Milestone>) {
+        let mut network = network();
+        network.counted_api = None;
+        network.awaited = milestone;
     }
 
     fn interrupt(&self, interruption: Option<(Interruption, usize)>) -> usize {

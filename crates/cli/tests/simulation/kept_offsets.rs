@@ -78,7 +78,7 @@ fn no_lost_or_late_marker_moves_a_record() {
     let script = Script {
         partitions: 1,
         before: &[&setup[..], &LOSE_TAIL].concat(),
-        after: &[ExpectEqualOffsets, Run(FailbackAndResume)],
+        after: &[ExpectEqualOffsets],
     };
     script.interrupt(4);
 }
@@ -113,7 +113,6 @@ fn a_second_round_trip_keeps_its_offsets_too() {
         Transact,
         Run(FailbackKeepingOffsets),
         ExpectEqualOffsets,
-        Run(FailbackAndResume),
         Run(Verify),
         Commit,
         WaitMs(10_000),

@@ -1,5 +1,5 @@
-//! A failback supersedes the table updates that an outage has lost, but not a later one. It makes
-//! no group skip a record unnoticed.
+//! A failback offers to replace the table updates that an outage has lost, but not a later one. It
+//! makes no group skip a record unnoticed.
 
 use crate::judge_script;
 
@@ -24,22 +24,21 @@ print failback m --all --dry-run
 A write table 0
 print failback m --all --yes
 print failback m --all --accept-removal --yes
-print failback m --all --yes
+A expect-ids table 1 2 4
 ";
 
 #[test]
-fn only_a_value_from_after_the_failover_stops_the_copy_of_its_key() {
+fn no_answer_replaces_a_value_from_after_the_failover() {
     judge_script(SCRIPT, |printed| {
-        let expected = [
-            ("exit code 0", "which Tarn cannot confirm"),
-            ("exit code 1", "can be newer than Tarn's"),
-            ("exit code 0", "can be newer than Tarn's"),
-            ("exit code 0", "Copied and verified 1 record"),
-        ];
-        assert_eq!(printed.len(), expected.len());
-        for (output, (code, words)) in printed.iter().zip(expected) {
-            let text = &output.text;
-            assert!(text.starts_with(code) && text.contains(words), "{text}");
+        assert_eq!(printed.len(), 3);
+        for (output, has_newer_value) in printed.iter().zip([false, true, true]) {
+            let (text, json) = (&output.text, &output.json);
+            assert!(text.starts_with("exit code 1"), "{text}");
+            assert!(json.contains(r#""--reconcile-tables=false""#), "{json}");
+            let replaces = json.contains(r#""--reconcile-tables""#);
+            assert_eq!(replaces, !has_newer_value, "{json}");
+            let is_explained = text.contains("can be newer than Tarn's");
+            assert_eq!(is_explained, has_newer_value, "{text}");
         }
     });
 }
@@ -66,7 +65,7 @@ B commit 2
 start A1
 settle
 settle
-print failback m --all --dry-run
+print failback m --all --reconcile-tables --dry-run
 ";
 
 #[test]
@@ -76,7 +75,6 @@ fn a_plan_says_that_results_lack_the_lost_input_although_no_group_skips_it() {
         for words in [
             "Group g can repeat up to 1 record in t.",
             "Results computed on Tarn lack lost input that was not replayed",
-            "Tarn's values can lack the effect of lost records",
         ] {
             assert!(text.contains(words), "{words}: {text}");
         }
@@ -87,8 +85,8 @@ fn a_plan_says_that_results_lack_the_lost_input_although_no_group_skips_it() {
     });
 }
 
-/// The open transaction stands for a forgotten producer that keeps writing to the destination.
-const LATE_VALUE: &str = "
+/// The open transaction stands for a producer that keeps writing to the destination.
+const KEPT_TABLE: &str = "
 run create m --config-file mirror.properties
 A create-table table
 A write table 0
@@ -96,27 +94,27 @@ run add m table
 settle
 run failover m --all --consistent=false --yes
 B write table 0
-run failback m --all --yes
 A write table 0
-B write table 1
 B leave-open table
-print failback m --all --resume-mirroring --dry-run
+print failback m --all --reconcile-tables=false --dry-run
 ";
 
 #[test]
-fn a_table_that_is_in_use_on_the_source_takes_no_late_record_of_a_running_producer() {
-    judge_script(LATE_VALUE, |printed| {
+fn a_table_that_kafka_keeps_takes_no_record_of_a_running_producer() {
+    judge_script(KEPT_TABLE, |printed| {
         let text = &printed[0].text;
         assert!(text.starts_with("exit code 0"), "{text}");
-        assert!(text.contains("these records are not copied"), "{text}");
+        assert!(
+            text.contains("Tarn copies none of their new records"),
+            "{text}"
+        );
         assert!(!text.contains("Append "), "{text}");
         let number_after = |words: &str| -> i64 {
             let (_, rest) = text.split_once(words).expect(text);
             rest.split(' ').next().unwrap().parse().unwrap()
         };
-        let copied_and_late = 1 + number_after("Tarn has up to ");
         let truncated = number_after("Then truncate on Tarn up to ");
-        assert_eq!(truncated, copied_and_late, "{text}");
+        assert_eq!([truncated, number_after("it has up to ")], [2, 2], "{text}");
     });
 }
 
@@ -180,15 +178,15 @@ fn lower_limit(bytes: i64, ending: &str) -> String {
         settle
         A limit-size t {bytes}
         B write-held t 50
-        print failback m --all --yes
         {ending}"
     )
 }
 
 #[test]
 fn a_lower_size_limit_than_tarns_stops_only_a_copy_that_exceeds_it() {
+    let ending = "print failback m --all --copy-configs=false --yes";
     let reason = "copied ones that Tarn would keep. Raise retention.bytes from 500 to ";
-    judge_script(&lower_limit(500, ""), |printed| {
+    judge_script(&lower_limit(500, ending), |printed| {
         let text = &printed[0].text;
         assert!(text.starts_with("exit code 2"), "{text}");
         let command = "run: tarn topic config t --bootstrap-server 127.0.0.1:9000";
@@ -198,13 +196,13 @@ fn a_lower_size_limit_than_tarns_stops_only_a_copy_that_exceeds_it() {
             assert!(text.contains(words), "{text}");
         }
     });
-    // Resuming truncates the originals, so a complete copy must fit too.
-    let ending = "A limit-size t 500
+    // The originals are truncated, so a complete copy must fit too.
+    let ending = "kill-at-move failback m --all --copy-configs=false --yes
+        A limit-size t 500
         settle
-        print failback m --all --resume-mirroring --dry-run";
+        print failback m --all --copy-configs=false --dry-run";
     judge_script(&lower_limit(1_000_000, ending), |printed| {
-        let [copied, resumed] = [&printed[0].text, &printed[1].text];
-        assert!(copied.starts_with("exit code 0"), "{copied}");
+        let resumed = &printed[0].text;
         assert!(resumed.starts_with("exit code 1"), "{resumed}");
         assert!(resumed.contains(reason), "{resumed}");
     });
@@ -283,7 +281,7 @@ run failover m --all --consistent=false --yes
 settle
 A limit-age t 3600000
 B write-held t 1
-print failback m --all --yes
+print failback m --all --copy-configs=false --yes
 ";
 
 #[test]

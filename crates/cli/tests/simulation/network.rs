@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 
 use parking_lot::Mutex;
 use tarn_model::incident::{Arrival, Interruption, Link, TOOL};
-use tarn_model::operator::CtrlC;
+use tarn_model::operator::{CtrlC, Milestone};
 
 use crate::system::{self, Epoll, now_ms};
 
@@ -188,6 +188,8 @@ pub(crate) struct Network {
     pub(crate) tool: Requests,
     /// If set, only the requests of this API are counted and interrupted.
     pub(crate) counted_api: Option<i16>,
+    /// No request is counted or interrupted before this one.
+    pub(crate) awaited: Option<Milestone>,
     late: Option<LateRequest>,
     /// What each server has sent on the connections that fetch from it.
     pub(crate) fetched_bytes: BTreeMap<String, u64>,
@@ -364,13 +366,15 @@ impl Network {
             }
             if let Some(api_key) = api_key.filter(|_| is_tool) {
                 self.release_late_request(id, api_key);
+                let frame = &self.buffer[4..];
+                self.awaited.take_if(|it| it.is_reached_by(frame));
                 self.count_request(id, api_key);
             }
         }
     }
 
     fn count_request(&mut self, id: usize, api_key: i16) {
-        if self.counted_api.is_some_and(|counted| counted != api_key) {
+        if self.awaited.is_some() || self.counted_api.is_some_and(|counted| counted != api_key) {
             return;
         }
         let tool = &mut self.tool;

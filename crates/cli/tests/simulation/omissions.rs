@@ -51,7 +51,7 @@ await failedOver
 print status m
 print failback m --all --dry-run
 B write tmp-1 3
-print-json failback m --all --resume-mirroring --yes
+print-json failback m --all --yes
 await healthy
 A expect-distinct __beat 2
 A expect-distinct tmp-1 3
@@ -103,26 +103,22 @@ settle
 await healthy
 run failover m --all --yes
 B write t 1
-await failedOver
-run failback m --all --yes
-await failedBack
-print status m
 B write tmp-1 1
-print status m
-run failback m tmp-1 --yes
+await failedOver
+print-json failback m --all --yes
+await healthy
+A expect-distinct tmp-1 1
+print-json failback m tmp-1 --yes
 A expect-distinct tmp-1 2
-print status m
+await healthy
+B write tmp-1 2
 ";
 
 #[test]
-fn the_advice_to_start_on_kafka_names_an_excluded_topic_with_new_records() {
+fn an_excluded_topic_returns_by_its_name_and_is_then_released() {
     judge_script(&[CREATE, WRITTEN_EXCLUSION].concat(), |printed| {
-        let is_named = |status: &Printed| {
-            assert_prints(status, "Start the applications of these topics on Kafka");
-            status.text.contains("which have not returned: tmp-1.")
-        };
-        let named = Vec::from_iter(printed.iter().map(is_named));
-        assert_eq!(named, [false, true, false]);
+        assert_prints(&printed[0], "tarn mirror failback m tmp-1");
+        assert_eq!(document(&printed[1])["excluded"], json!(["tmp-1"]));
     });
 }
 
@@ -167,7 +163,7 @@ settle
 run salvage m t
 await failedOver
 print status m
-print-json failback m --all --resume-mirroring --yes
+print-json failback m --all --yes
 await failedOver
 print status m
 print-json failback m tmp-1 --yes

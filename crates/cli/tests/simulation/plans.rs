@@ -26,11 +26,10 @@ settle
 print unfence m --all
 settle
 B write t 0
-print failback m --all --dry-run
+print failback m --all --keep-offsets=false --dry-run
 B commit 1003
-print failback m --all --quiet-period 500ms --full --dry-run
-print failback m --all --quiet-period 500ms --full --yes
-print failback m --all --quiet-period 500ms --resume-mirroring --dry-run
+print failback m --all --quiet-period 500ms --keep-offsets=false --skip-lost t --full --dry-run
+print failback m --all --quiet-period 500ms --keep-offsets=false --skip-lost t --full --yes
 ";
 
 enum Stream {
@@ -60,7 +59,7 @@ fn plan_of(printed: &Printed) -> Value {
     output["stdout"]["plan"].take()
 }
 
-fn check_failback([idle, moved, run, resuming]: [&Printed; 4]) {
+fn check_failback([idle, moved, run]: [&Printed; 3]) {
     let bounds = |repeats: i64, if_started: i64| {
         json!([{"group": "g", "topic": "t", "repeats": repeats, "skips": 2,
             "skipsIfStarted": if_started}])
@@ -83,24 +82,20 @@ fn check_failback([idle, moved, run, resuming]: [&Printed; 4]) {
         "Group g in t: can skip up to 2 records.",
         "Not checked: further duplicates from groups whose synced offsets lagged",
         "--keep-offsets prevents that, but only from the first run on",
-        "an offset gap of 1000,",
+        "Then truncate on Tarn up to 1 record in t.",
+        "no standby",
         "To give up: press Ctrl-C, and run tarn mirror failback m t --release",
     ];
     assert_plan(moved, Stream::Output, &effects);
     assert_plan(moved, Stream::Output, &[&format!("To start: {start}")]);
     assert_plan(run, Stream::Error, &effects);
     assert!(!run.text.contains("To start:"), "{}", run.text);
-
-    let truncation = ["Then truncate on Tarn up to 1 record in t.", "no standby"];
-    assert_plan(resuming, Stream::Output, &truncation);
-    let plan = plan_of(resuming);
-    assert_eq!([&plan["appends"], &plan["groups"]], [&json!([]); 2]);
 }
 
 #[test]
 fn every_change_to_the_source_is_announced_with_its_bounds_and_the_way_out() {
     judge_script(SCRIPT, |printed| {
-        let [promote, failover, unfence, idle, moved, run, resuming] = printed else {
+        let [promote, failover, unfence, idle, moved, run] = printed else {
             panic!("{printed:?}");
         };
         let denial = "the ACLs of t: deny WRITE to all users";
@@ -109,7 +104,7 @@ fn every_change_to_the_source_is_announced_with_its_bounds_and_the_way_out() {
         assert_plan(promote, Stream::Output, &[denial, aborts, permission]);
         assert_plan(failover, Stream::Error, &[denial, "tarn mirror unfence"]);
         assert_plan(unfence, Stream::Error, &["Delete ACL: the fence"]);
-        check_failback([idle, moved, run, resuming]);
+        check_failback([idle, moved, run]);
     });
 }
 

@@ -1,4 +1,5 @@
-//! Mirroring resumes while the applications use the source, and with little room to save records.
+//! A killed failback is finished while the applications use the source, and with little room to
+//! save records.
 
 use tarn_model::incident::{Command, Plan, Resumption, Shape, Step};
 
@@ -25,12 +26,7 @@ fn check(plan: &Plan) -> String {
 }
 
 #[test]
-fn a_late_record_is_copied_to_a_quiet_source() {
-    check(&plan(Resumption::QuietSource));
-}
-
-#[test]
-fn a_late_record_is_saved_and_reported_while_the_source_is_busy() {
+fn a_failback_is_finished_while_the_source_is_busy() {
     check(&plan(Resumption::BusySource));
 }
 
@@ -40,12 +36,7 @@ fn a_limit_of_zero_resumes_without_saving_the_verified_records() {
 }
 
 #[test]
-fn a_late_record_is_not_truncated_until_there_is_room_for_it() {
-    check(&plan(Resumption::LateWithoutRoom));
-}
-
-#[test]
-fn records_that_the_source_has_lost_since_the_failback_are_saved() {
+fn records_that_the_source_has_lost_since_the_cutover_are_copied_again() {
     check(&plan(Resumption::AfterLossOfCopy));
 }
 
@@ -68,17 +59,30 @@ fn a_withdrawal_that_races_with_the_add_leaves_the_topic_writable_or_mirrored() 
     assert!(steps.contains("the add was first"), "{steps}");
 }
 
+/// The number of requests of the run that this kind of resumption kills.
+fn requests_of(killed_at: fn(usize) -> Resumption) -> u64 {
+    let steps = check(&plan(killed_at(usize::MAX)));
+    let (_, sent) = steps.split_once("the run has sent ").expect(&steps);
+    let requests = sent.split_once(' ').unwrap().0.parse().unwrap();
+    println!("the run sends {requests} requests");
+    requests
+}
+
 /// Seed n kills the command at its request n. The last requests give the consent and add the topic.
 #[test]
-fn a_killed_resumption_saves_exactly_the_late_record() {
-    let steps = check(&plan(Resumption::KilledAt(usize::MAX)));
-    let sent = steps
-        .lines()
-        .find(|line| line.contains("resuming has sent"));
-    let requests: u64 = sent.unwrap().rsplit(' ').nth(1).unwrap().parse().unwrap();
-    println!("resuming sends {requests} requests");
+fn a_killed_resumption_leaves_no_consent_for_the_whole_mirror() {
+    let requests = requests_of(Resumption::KilledAt);
     let last_ones = (1..=KILLS).map(|kill| requests.saturating_sub(7 * kill));
     run_selected(last_ones, |seed, dir| {
         child::incident(&plan(Resumption::KilledAt(seed as usize)), dir)
+    });
+}
+
+/// Seed n kills the command at its request n.
+#[test]
+fn a_killed_failback_leaves_tarn_writable_only_before_the_cutover_and_is_finished_by_the_next() {
+    let requests = requests_of(Resumption::FirstRunKilledAt);
+    run_selected((0..requests).rev().step_by(13), |seed, dir| {
+        child::incident(&plan(Resumption::FirstRunKilledAt(seed as usize)), dir)
     });
 }

@@ -15,6 +15,7 @@ fn offsets_return_despite_unrelated_pending_commits_and_outlast_their_former_dea
     steps_of(|dir| child::incident(&plan, dir));
 }
 
+/// A release makes the destination writable after the move of the groups, as 0.5.0 left it.
 /// The source gets a mirrored record, a copied one, its own at offset 2, and the late one. The
 /// group has read everything on the destination.
 const LATE_READER: &str = "
@@ -25,11 +26,12 @@ run add m t
 settle
 run failover m --all --consistent=false --yes
 B write t 0
-run failback m --all --yes
+kill-at-move failback m --all --yes
+run failback m --all --release --yes
 A write t 0
 B write t 0
 B commit 100
-print failback m --all --resume-mirroring --full --yes
+print failback m --all --full --yes
 ";
 
 #[test]

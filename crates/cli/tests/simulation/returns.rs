@@ -1,9 +1,9 @@
 //! Outages of a Kafka in use, after which an operator follows the status's advice.
 
 use tarn_model::in_use::Topic;
-use tarn_model::in_use::outage::Phase;
+use tarn_model::in_use::outage::{Answers, Phase};
 use tarn_model::incident::Shape::{Combined, Single};
-use tarn_model::operator::CtrlC;
+use tarn_model::operator::{CtrlC, Milestone};
 use tarn_model::returns::{Failure, Forgotten, Outage, Pace, Plan, SecondFailure};
 use tarn_model::scratch;
 
@@ -25,13 +25,13 @@ fn failure(failure: Failure, phase: Phase, request: usize) -> SecondFailure {
 }
 
 /// Each moment has the fields of a [`CtrlC`].
-fn while_resuming(moments: &[(usize, usize, u64)]) -> Vec<(Phase, CtrlC)> {
+fn after_move(moments: &[(usize, usize, u64)]) -> Vec<(Phase, CtrlC)> {
     let presses = moments.iter().map(|&(requests, new_apis, delay_ms)| CtrlC {
         requests,
         new_apis,
         delay_ms,
     });
-    Vec::from_iter(presses.map(|ctrl_c| (Phase::Resume, ctrl_c)))
+    Vec::from_iter(presses.map(|ctrl_c| (Phase::After(Milestone::Move), ctrl_c)))
 }
 
 #[test]
@@ -56,7 +56,7 @@ fn a_crash_during_the_failover_harms_no_application() {
         outage_rounds: 3,
         has_new_topic: true,
         forgotten: Some(Forgotten::OnTarn),
-        week_after: Some(Phase::Resume),
+        week_after: Some(Phase::Failback),
         second_failure: Some(failure(Failure::TarnNode, Phase::Failover, 18)),
         ..Plan::simple()
     });
@@ -91,7 +91,7 @@ fn an_old_producer_of_a_topic_that_is_idle_on_tarn_does_not_mislead_the_advice()
         reaction_rounds: 4,
         forgotten: Some(Forgotten::OnKafka(Topic::Receipts)),
         second_failure: Some(failure(Failure::KafkaNode, Phase::Salvage, 14)),
-        ctrl_c: while_resuming(&[(60, 0, 323), (0, 2, 829), (81, 0, 126)]),
+        ctrl_c: after_move(&[(6, 0, 323), (0, 2, 829), (20, 0, 126)]),
         ..Plan::simple()
     });
 }
@@ -122,22 +122,22 @@ fn ctrl_c_while_the_topics_are_added_again_does_not_mislead_the_advice() {
         outage_rounds: 3,
         has_new_topic: true,
         reaction_rounds: 3,
-        ctrl_c: while_resuming(&[(0, 2, 638)]),
+        ctrl_c: after_move(&[(0, 2, 638)]),
         ..Plan::simple()
     });
 }
 
 /// The two runs are equal until the failback.
 #[test]
-fn the_oracle_finds_the_newer_value_that_an_accepted_removal_loses() {
+fn the_oracle_finds_the_newer_value_that_an_option_replaces_against_the_advice() {
     let mut plan = Plan {
         forgotten: Some(Forgotten::OnKafka(Topic::Profiles)),
         ..Plan::simple()
     };
     check(&plan);
-    plan.extra_option = Some("--accept-removal".into());
+    plan.extra_option = Some("--reconcile-tables".into());
     let failure = child::way_back(&plan, scratch("careless").path()).unwrap_err();
-    let harm = r#"[ValueGone { topic: Profiles, key: "0","#;
+    let harm = r#"[TableMixed(Profiles), ValueGone { topic: Profiles, key: "0","#;
     assert!(failure.starts_with(harm), "{failure}");
 }
 
@@ -155,4 +155,23 @@ fn the_advice_continues_after_some_topics_are_mirrored_again() {
     });
     let (_, after_add) = steps.split_once("$ tarn mirror add").expect(&steps);
     assert!(after_add.contains("$ tarn mirror failback"), "{steps}");
+}
+
+#[test]
+fn no_application_is_harmed_if_kafka_fails_again_after_it_has_accepted_writes() {
+    let after_move = Phase::After(Milestone::Move);
+    let steps = check(&Plan {
+        second_failure: Some(failure(Failure::Kafka(2), after_move, 0)),
+        answers: Answers {
+            replays: true,
+            reconciles: true,
+            ..Answers::default()
+        },
+        ..Plan::simple()
+    });
+    let (_, second_return) = steps.split_once("run on Tarn again").expect(&steps);
+    assert!(
+        second_return.contains("$ tarn mirror truncated export"),
+        "{steps}"
+    );
 }

@@ -166,7 +166,7 @@ impl World<'_> {
         // A point can fall between the truncation and the next fetch.
         let failed_over = self.state().clone();
         self.states.insert(self.states.len() - 1, source.clone());
-        let options = "--quiet-period 200ms --resume-mirroring --accept-removal --yes";
+        let options = "--quiet-period 200ms --copy-configs=false --accept-removal --yes";
         self.complete(&format!("failback {MIRROR} {TOPIC} {options}"))?;
         for (index, log) in self.consume(&self.source, TOPIC)?.iter().enumerate() {
             let written = &mut source.partitions[index].written;

@@ -1,6 +1,6 @@
 //! The upper bounds that the plans of failbacks and undos have printed. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -51,6 +51,12 @@ impl Bounds {
             *bound = count.max(*bound);
         }
         Ok(())
+    }
+
+    /// What a plan has announced excuses a skipped record only if the operator has given it up.
+    pub(super) fn allow_skips_only_in(&mut self, topics: &BTreeSet<String>) {
+        self.0
+            .retain(|(measure, _, topic), _| *measure != Measure::Skips || topics.contains(topic));
     }
 
     /// Adds the bounds of another outage or undo, which has effects of its own.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::topics::Topic;
+use crate::requests::Result;
 
 /// The timestamp of a record that has none.
 pub const NO_TIMESTAMP: i64 = -1;
@@ -85,6 +86,19 @@ pub(super) enum Fate {
     Erased,
     /// It was written and deleted while the link between the clusters was broken.
     Unmirrored,
+    /// The operator has chosen another history, or it only repeats an earlier write.
+    Discarded,
+}
+
+/// The two histories of a table, from a failover until the applications return.
+#[derive(Default)]
+struct Fork {
+    /// Kafka has values that Tarn lacks.
+    differs_on_kafka: bool,
+    /// Kafka has accepted one of them since the failover.
+    is_written_on_kafka: bool,
+    is_written_on_tarn: bool,
+    is_chosen: bool,
 }
 
 /// An acknowledged or committed write.
@@ -112,15 +126,29 @@ pub struct Ledger {
     pub(crate) mirrored_results: BTreeSet<u64>,
     /// While the link is broken, how many writes each topic had before.
     mirrored_counts: BTreeMap<Topic, usize>,
+    forks: BTreeMap<Topic, Fork>,
+    /// The topics whose writes to Tarn the operator has given up, including the later ones.
+    left_on_tarn: BTreeSet<Topic>,
+    /// The tables that have returned with two histories, of which the operator has chosen none.
+    pub(super) mixed_tables: BTreeSet<Topic>,
 }
 
 impl Ledger {
     /// Notes that a cluster has acknowledged these records.
     pub fn wrote(&mut self, side: Side, topic: Topic, messages: Vec<Message>) {
+        if let Some(fork) = self.forks.get_mut(&topic) {
+            fork.is_written_on_kafka |= side == Side::Kafka;
+            fork.is_written_on_tarn |= side == Side::Tarn;
+        }
+        let is_left = side == Side::Tarn && self.left_on_tarn.contains(&topic);
+        self.add(side, topic, messages, is_left.then_some(Fate::Discarded));
+    }
+
+    fn add(&mut self, side: Side, topic: Topic, messages: Vec<Message>, fate: Option<Fate>) {
         let written = messages.into_iter().map(|message| Written {
             message,
             side,
-            fate: None,
+            fate,
             must_not_return: false,
         });
         self.writes.entry(topic).or_default().extend(written);
@@ -130,6 +158,65 @@ impl Ledger {
     pub fn read(&mut self, reader: &'static str, side: Side, topic: Topic, numbers: &[u64]) {
         let reads = self.reads.entry((reader, topic)).or_default();
         reads.extend(numbers.iter().map(|&number| (side, number)));
+    }
+
+    /// Notes a replay of so many records. They take room in a topic with a size limit.
+    pub fn replayed(&mut self, topic: Topic, records: usize) {
+        let last = self.messages(topic).next_back().cloned();
+        let copies = Vec::from_iter(last.into_iter().cycle().take(records));
+        self.add(Side::Tarn, topic, copies, Some(Fate::Discarded));
+    }
+
+    /// A failover has left these records of a table on Tarn.
+    pub(super) fn fork(&mut self, table: Topic, on_tarn: &[Message]) {
+        let writes = self.written(table).iter().filter(|it| it.fate.is_none());
+        let mut tables = [table_of(writes.map(|it| &it.message)), table_of(on_tarn)];
+        for values in &mut tables {
+            values.retain(|_, value| value.is_some());
+        }
+        let differs = tables[0] != tables[1];
+        self.left_on_tarn.remove(&table);
+        let fork = self.forks.entry(table).or_default();
+        if fork.is_chosen {
+            *fork = Fork::default();
+        }
+        fork.differs_on_kafka |= differs;
+    }
+
+    /// The operator has chosen the table that one side has now, with that side's later writes.
+    pub(super) fn keep_table(&mut self, table: Topic, side: Side, kept: Vec<Message>) -> Result {
+        let fork = self.forks.entry(table).or_default();
+        if side == Side::Tarn && fork.is_written_on_kafka {
+            return Err(format!("an answer replaces newer values of {table:?}"));
+        }
+        fork.is_chosen = true;
+        for written in self.writes.entry(table).or_default() {
+            written.fate = Some(Fate::Discarded);
+        }
+        match side {
+            Side::Kafka => self.left_on_tarn.insert(table),
+            Side::Tarn => self.left_on_tarn.remove(&table),
+        };
+        self.add(side, table, kept, None);
+        Ok(())
+    }
+
+    /// The operator has chosen not to copy a topic that only Tarn has.
+    pub(super) fn leave_on_tarn(&mut self, topic: Topic) {
+        self.left_on_tarn.insert(topic);
+        for written in self.writes.entry(topic).or_default() {
+            written.fate = Some(Fate::Discarded);
+        }
+    }
+
+    /// The applications return to Kafka.
+    pub(super) fn join_forks(&mut self) {
+        for (table, fork) in std::mem::take(&mut self.forks) {
+            let has_own_history = fork.differs_on_kafka || fork.is_written_on_kafka;
+            if has_own_history && fork.is_written_on_tarn && !fork.is_chosen {
+                self.mixed_tables.insert(table);
+            }
+        }
     }
 
     /// Tarn lacks what is written from now on, until [`Ledger::end_lag`].

@@ -32,6 +32,8 @@ enum Harm {
         expected: Option<u64>,
         found: Option<u64>,
     },
+    /// A table has two histories, and the operator has chosen neither.
+    TableMixed(Topic),
     /// A reader or a topic exceeds its bound. A group that has lost its progress repeats records.
     BeyondBound {
         measure: Measure,
@@ -146,7 +148,8 @@ fn repeated_on_kafka(reads: &Reads) -> Vec<u64> {
 
 impl Oracle<'_> {
     fn harms(&self) -> Vec<Harm> {
-        let mut harms = Vec::new();
+        let mixed = self.ledger.mixed_tables.iter();
+        let mut harms = Vec::from_iter(mixed.map(|table| Harm::TableMixed(*table)));
         for topic in self.ledger.topics() {
             harms.extend(self.erased_records_back(topic));
             match (self.retention)(topic) {
@@ -253,6 +256,7 @@ impl Oracle<'_> {
             match written.fate {
                 None => return (written.message.number, later),
                 Some(Fate::Erased) => break,
+                Some(Fate::Discarded) => {}
                 Some(Fate::Unmirrored) => later.push(written.message.number),
             }
         }
@@ -270,7 +274,8 @@ impl Oracle<'_> {
             let (Some(key), Some(number)) = (&written.message.key, written.message.number) else {
                 continue;
             };
-            if !present.contains(&number) || self.ledger.mirrored_results.contains(&number) {
+            let is_absent = !present.contains(&number) || written.fate == Some(Fate::Discarded);
+            if is_absent || self.ledger.mirrored_results.contains(&number) {
                 continue;
             }
             if written.side == Side::Tarn {

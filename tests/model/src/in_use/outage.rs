@@ -1,89 +1,44 @@
 //! The operator of an outage, who runs what the status advises and knows no fault of Tarn.
 //!
-//! The operator fails over only once, and knows that nobody has deleted anything. Where there is a
-//! choice, the operator keeps what Kafka has. The applications run until the runbook or the status
-//! says to stop them.
+//! The operator fails over only if Kafka is gone, and knows that nobody has deleted anything. The
+//! applications run until the status says to stop them, or Tarn rejects their writes.
 //!
 //! Each side has its own plan of what fails, because the two have almost no failure in common. The
 //! operator's part of it is [`Habits`].
 
+mod choices;
+mod scene;
 mod verdicts;
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use choices::Answers;
+pub use scene::{Phase, Scene, Step};
 pub use verdicts::shows_writes_on_kafka;
 
 use super::bounds::Bounds;
+use super::ledger::Side;
 use super::shell::{
-    DRY_RUN, Outcome, REJECTED, SIZE_LIMIT, Status, Work, advised_line, has_word, raise_as_printed,
+    DRY_RUN, Outcome, REJECTED, SIZE_LIMIT, Status, advised_line, has_word, raise_as_printed,
     rows_of, text_of, with_option,
 };
 use super::topics::Topic;
 use crate::operator::{CtrlC, Progress};
 use crate::requests::Result;
+use choices::Chooser;
 use verdicts::{
-    failed_over_topics, offers_release, says_mirror_anew, says_start_on_kafka, says_stop_on_kafka,
-    says_stop_on_tarn,
+    failed_over_topics, says_start_on_kafka, says_stop_on_kafka, says_stop_on_tarn,
+    topics_to_mirror_anew,
 };
 
 /// The longest way back has about ten steps.
 const STEPS_MAX: usize = 20;
 /// The operator adds this to an advised check, which cannot pass before the mirror has caught up.
 const CHECK_WAIT: &str = "--wait 20s";
-const RESUME: &str = "--resume-mirroring";
-
-/// The kind of an advised command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
-    /// `failover`.
-    Failover,
-    /// `salvage`.
-    Salvage,
-    /// `unfence`.
-    Unfence,
-    /// `add`.
-    Add,
-    /// `failback`.
-    Failback,
-    /// `failback --resume-mirroring`.
-    Resume,
-    /// Any other. A Ctrl-C of this phase hits any command of the way back but a failback.
-    Other,
-}
-
-impl Phase {
-    /// Whether the command prints a plan, and listens for Ctrl-C once it has one.
-    pub fn has_plan(self) -> bool {
-        matches!(self, Self::Failback | Self::Resume)
-    }
-}
-
-/// An advised command.
-pub struct Step {
-    /// Its kind.
-    pub phase: Phase,
-    /// It begins with `tarn mirror`.
-    pub line: String,
-}
-
-impl Step {
-    fn of(verdict: &Value) -> Option<Self> {
-        let line = advised_line(verdict);
-        let phase = match verdict["action"]["kind"].as_str()? {
-            "failover" => Phase::Failover,
-            "salvage" => Phase::Salvage,
-            "unfence" => Phase::Unfence,
-            "add" => Phase::Add,
-            "failback" if has_word(&line, RESUME) => Phase::Resume,
-            "failback" => Phase::Failback,
-            _ => Phase::Other,
-        };
-        Some(Self { phase, line })
-    }
-}
+/// Replays, then the options, and both again if a run finds more before its cutover.
+const REJECTIONS_MAX: usize = 5;
 
 /// The choices of an operator.
 #[derive(Default)]
@@ -91,6 +46,8 @@ pub struct Habits {
     /// Each interrupts one command of its phase, in this order. The requests for the plan of a
     /// failback do not count.
     pub ctrl_c: Vec<(Phase, CtrlC)>,
+    /// How the operator decides when a failback is rejected with open choices.
+    pub answers: Answers,
     /// The operator reads the plan of a failback even if that is not advised.
     pub reads_every_plan: bool,
     /// After a partial move, the operator adds these topics again if only Kafka's applications use
@@ -102,55 +59,14 @@ pub struct Habits {
     pub extra_option: Option<String>,
 }
 
-/// What the operator can do to the applications and the clusters.
-pub trait Scene: Work {
-    /// Runs a command while the applications work.
-    fn run(&mut self, line: &str) -> Result<Outcome>;
-    /// The same for a step that changes something. `watch` follows each round of the applications.
-    fn take(
-        &mut self,
-        step: &Step,
-        ctrl_c: Option<CtrlC>,
-        watch: impl FnMut(&mut Self) -> Result,
-    ) -> Result<Outcome>;
-    /// Whether the next step of this phase will meet a second failure.
-    fn fails_during(&self, _phase: Phase) -> bool {
-        false
-    }
-    /// Whether a command can still fail because of that failure.
-    fn is_recovering(&self) -> bool {
-        false
-    }
-    /// Whether a group has been so far behind in the metrics that a copy can displace its records.
-    fn has_had_backlog(&self) -> bool {
-        false
-    }
-    /// Waits for the next round of the applications.
-    fn finish_round(&mut self) -> Result;
-    /// Whether any application runs on Tarn.
-    fn uses_tarn(&self) -> bool;
-    /// Whether the applications have been started on Kafka since the failover.
-    fn has_returned(&self) -> bool;
-    /// Stops the forgotten producer, and the applications of these topics that have stayed on
-    /// Kafka. Returns whether any of them was running.
-    fn stop_on_kafka(&mut self, topics: &[&str]) -> Result<bool>;
-    /// Stops all applications on Tarn.
-    fn stop_on_tarn(&mut self) -> Result;
-    /// Starts the applications on Kafka, unless they have returned already.
-    fn return_to_kafka(&mut self) -> Result;
-    /// Has the owner of the table write the latest value of each key to Tarn.
-    fn rewrite_table(&mut self) -> Result;
-    /// Deletes a topic on Tarn.
-    fn delete_on_tarn(&mut self, topic: Topic) -> Result;
-}
-
 /// The operator of one outage. Each method fails if the advice misleads or makes no progress.
 #[derive(Default)]
 pub struct Operator {
-    /// What the plans have announced.
-    pub bounds: Bounds,
     /// It needs an excuse after a second failure between two steps.
     pub progress: Progress,
+    /// What the plans have announced.
+    bounds: Bounds,
+    chooser: Chooser,
     habits: Habits,
     status: Status,
     looks: usize,
@@ -162,10 +78,18 @@ pub struct Operator {
 impl Operator {
     /// One who has not read the status yet.
     pub fn new(habits: Habits) -> Self {
-        Self {
-            habits,
-            ..Self::default()
-        }
+        let mut operator = Self::default();
+        operator.chooser.answers = habits.answers;
+        operator.habits = habits;
+        operator
+    }
+
+    /// The bounds that the applications must keep. The operator then begins another outage.
+    pub fn take_bounds(&mut self) -> Bounds {
+        let next = Self::new(std::mem::take(&mut self.habits));
+        let mut former = std::mem::replace(self, next);
+        former.bounds.allow_skips_only_in(&former.chooser.given_up);
+        former.bounds
     }
 
     /// Does nothing until a verdict shows the `goal`.
@@ -189,7 +113,7 @@ impl Operator {
             let was_recovering = scene.is_recovering();
             let outcome = self.follow(scene, &step)?;
             if outcome.code == 0 {
-                return Ok(());
+                return fork_tables(scene);
             }
             if !(outcome.is_interrupted || was_recovering || scene.is_recovering()) {
                 return Err(format!("the failover has failed: {}", outcome.error()));
@@ -207,7 +131,7 @@ impl Operator {
             scene.pause()?;
             let verdict = self.status.read(scene.clusters())?;
             if verdict["diagnosis"] == "healthy" {
-                return scene.return_to_kafka().map(|()| None);
+                return start_on_kafka(scene).map(|()| None);
             }
             if let Some(step) = self.react(scene, &verdict)? {
                 return Ok(Some(step));
@@ -227,32 +151,18 @@ impl Operator {
             }
         }
         let mirror = scene.clusters().mirror();
-        let new_topic = Topic::DeadLetters.name();
         let kind = text_of(&verdict["action"]["kind"]);
-        let offers_resume = text_of(&verdict["advice"]).contains("add --resume-mirroring");
         if says_start_on_kafka(verdict) && scene.uses_tarn() {
             scene.stop_on_tarn()?;
         } else if says_start_on_kafka(verdict) && !scene.has_returned() {
-            scene.return_to_kafka()?;
-        } else if says_mirror_anew(verdict, new_topic) {
-            // A topic cannot join the mirror once a failback has created it on Kafka.
-            scene.delete_on_tarn(Topic::DeadLetters)?;
-            self.choose(
-                scene,
-                &format!("tarn mirror add {mirror} {new_topic} --yes"),
-            )?;
-        } else if offers_release(verdict) {
-            let name = Topic::Logs.name();
-            let line = format!("tarn mirror failback {mirror} {name} --release --yes");
-            self.choose(scene, &line)?;
-        } else if verdict["diagnosis"] == "tablesDiffer" {
-            // The advised dry run only counts keys.
+            start_on_kafka(scene)?;
+        } else if let Some(topics) = topics_to_mirror_anew(verdict) {
+            for topic in topics.split(' ') {
+                scene.delete_on_tarn(topic)?;
+            }
+            self.choose(scene, &format!("tarn mirror add {mirror} {topics} --yes"))?;
         } else if kind == "check" {
             self.choose(scene, &with_option(&advised_line(verdict), CHECK_WAIT))?;
-        } else if kind == "failback" && offers_resume && scene.has_returned() {
-            let line = with_option(&advised_line(verdict), RESUME);
-            let phase = Phase::Resume;
-            return Ok(Some(Step { phase, line }));
         } else if !matches!(kind, "failover" | "undo") {
             return Ok(Step::of(verdict));
         }
@@ -301,30 +211,54 @@ impl Operator {
         }
         self.count_advice(scene, line)?;
         let was_recovering = scene.is_recovering();
-        let outcome = self.run_advised(scene, step)?;
+        let (_, outcome) = self.decide(scene, step, Self::run_advised)?;
         let has_failed_again = !was_recovering && scene.is_recovering();
-        if outcome.is_interrupted || has_failed_again || apply_remedies(scene, &outcome)? {
+        let has_remedy = apply_remedies(scene, &outcome)?;
+        self.chooser.has_configured_kafka |= has_remedy;
+        if outcome.is_interrupted || has_failed_again || has_remedy {
             self.progress.excuse();
         } else if outcome.code == REJECTED && !was_recovering {
             self.rejected.insert(line.clone());
         }
-        // The copy has ended before the status said to stop them, which takes a moment.
-        if outcome.code == 0 && step.phase.has_plan() && scene.uses_tarn() {
+        // The cutover has come before the status said to stop them, which takes a moment.
+        if outcome.code == 0 && step.phase == Phase::Failback && scene.uses_tarn() {
             scene.finish_round()?;
             scene.stop_on_tarn()?;
         }
         Ok(outcome)
     }
 
+    /// Repeats the `attempt` with the answers to its open choices. Returns the last line.
+    fn decide<S: Scene>(
+        &mut self,
+        scene: &mut S,
+        step: &Step,
+        attempt: fn(&mut Self, &mut S, &Step) -> Result<Outcome>,
+    ) -> Result<(String, Outcome)> {
+        let (phase, line) = (step.phase, step.line.clone());
+        let mut step = Step { phase, line };
+        for _ in 0..=REJECTIONS_MAX {
+            let outcome = attempt(self, scene, &step)?;
+            if outcome.report["choices"].is_null() {
+                return Ok((step.line, outcome));
+            }
+            step.line += &self.chooser.answer(scene, &outcome)?;
+        }
+        Err(format!("the choices do not end: {}", step.line))
+    }
+
     /// Runs the advised command. If that is a dry run and passes, it runs the command of its plan.
     fn run_advised<S: Scene>(&mut self, scene: &mut S, step: &Step) -> Result<Outcome> {
         let phase = step.phase;
+        let is_failback = phase == Phase::Failback;
         let mut line = match &self.habits.extra_option {
-            Some(option) if phase.has_plan() => with_option(&step.line, option),
+            Some(option) if is_failback => with_option(&step.line, option),
             _ => step.line.clone(),
         };
-        let is_other = phase != Phase::Failover && !phase.has_plan();
-        let is_due = |&(due, _): &(Phase, CtrlC)| due == phase || (due == Phase::Other && is_other);
+        let is_other = phase != Phase::Failover && !is_failback;
+        let is_due = |&(due, _): &(Phase, CtrlC)| {
+            due.command() == phase || (due == Phase::Other && is_other)
+        };
         let due = self.habits.ctrl_c.iter().position(is_due);
         let due = due.filter(|_| !scene.fails_during(phase));
         let mut preview = None;
@@ -336,17 +270,24 @@ impl Operator {
             let command = outcome.report["plan"]["command"].as_str();
             line = command.ok_or("the plan has no command")?.to_owned();
             preview = Some(outcome);
-        } else if phase.has_plan() && (due.is_some() || self.habits.reads_every_plan) {
-            preview = Some(scene.run(&with_option(&line, DRY_RUN))?);
+        } else if is_failback && (due.is_some() || self.habits.reads_every_plan) {
+            let outcome = scene.run(&with_option(&line, DRY_RUN))?;
+            if !outcome.report["choices"].is_null() {
+                return Ok(outcome);
+            }
+            preview = Some(outcome);
         }
         if !matches!(phase, Phase::Salvage | Phase::Other) {
             line = with_option(&line, "--yes");
         }
         let planning = preview.as_ref().map_or(0, |preview| preview.requests);
-        let ctrl_c = due.map(|index| self.habits.ctrl_c.remove(index).1.after(planning));
+        let ctrl_c = due.map(|index| match self.habits.ctrl_c.remove(index) {
+            (part @ Phase::After(_), ctrl_c) => (part, ctrl_c),
+            (whole, ctrl_c) => (whole, ctrl_c.after(planning)),
+        });
         let status = &mut self.status;
         let watch_copy = |scene: &mut S| {
-            let is_watched = phase == Phase::Failback && scene.uses_tarn();
+            let is_watched = is_failback && scene.uses_tarn();
             if is_watched && says_stop_on_tarn(&status.read(scene.clusters())?) {
                 scene.stop_on_tarn()?;
             }
@@ -363,14 +304,31 @@ impl Operator {
         Ok(outcome)
     }
 
-    /// Reads the plan of a failback that the caller then runs and kills. Returns whether it passes.
-    pub fn preview(&mut self, scene: &mut impl Scene, step: &Step) -> Result<bool> {
-        let outcome = scene.run(&with_option(&step.line, DRY_RUN))?;
+    /// Reads the plan of a failback that the caller then runs and kills. Returns its command, with
+    /// the answers to its choices, if it passes.
+    pub fn preview(&mut self, scene: &mut impl Scene, step: &Step) -> Result<Option<String>> {
+        let (line, outcome) = self.decide(scene, step, |_, scene, step| {
+            scene.run(&with_option(&step.line, DRY_RUN))
+        })?;
         if outcome.code == 0 {
             self.bounds.raise_to_plan(&outcome.report, &[])?;
         }
-        Ok(outcome.code == 0)
+        Ok((outcome.code == 0).then(|| line.replace(&format!(" {DRY_RUN}"), "")))
     }
+}
+
+fn fork_tables(scene: &mut impl Scene) -> Result {
+    let tables = Vec::from_iter(scene.ledger().topics().filter(|topic| topic.is_table()));
+    for table in tables {
+        let on_tarn = scene.messages(Side::Tarn, table)?;
+        scene.ledger().fork(table, &on_tarn);
+    }
+    Ok(())
+}
+
+fn start_on_kafka(scene: &mut impl Scene) -> Result {
+    scene.ledger().join_forks();
+    scene.return_to_kafka()
 }
 
 /// The topic, the config and the new value in a line of a rejection.
@@ -400,10 +358,6 @@ fn apply_remedies(scene: &mut impl Scene, outcome: &Outcome) -> Result<bool> {
                 "a full topic in its normal state is rejected: {error}"
             ));
         }
-        has_remedy = true;
-    }
-    if error.contains("first write that value to the topic on Tarn") {
-        scene.rewrite_table()?;
         has_remedy = true;
     }
     Ok(has_remedy)

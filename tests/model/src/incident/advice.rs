@@ -97,6 +97,13 @@ impl World<'_> {
         self.expect_exit(&self.advised(diagnosis)?, 0)
     }
 
+    /// The failback must be rejected with exactly these open choices.
+    fn expect_choices(&self, line: &str, kinds: &[&str]) -> Result {
+        let report = self.expect_exit(line, 1)?;
+        let open = Vec::from_iter(rows(&report["choices"]).iter().map(|it| &it["kind"]));
+        Claim::Advice.require(json!(open) == json!(kinds), &report)
+    }
+
     /// Runs the advised preview of a failback, and returns the command that starts the failback.
     fn previewed(&self, diagnosis: &str) -> Result<String> {
         let preview = self.advised_with(diagnosis, DRY_RUN)?;
@@ -308,8 +315,9 @@ impl World<'_> {
         self.follow_failover("sourceDegraded")?;
         self.follow("fenced")?;
         self.commit()?;
-        self.follow_as("failedOver", Command::Failback)?;
-        self.follow_as("failedBack", Command::FailbackAndResume)?;
+        let line = self.advised("failedOver")?;
+        self.expect_choices(&line, &["lostRecords"])?;
+        self.run_as(format!("{line} --skip-lost {TOPIC}"), Command::Failback)?;
         self.await_no_action("healthy")
     }
 
@@ -350,9 +358,8 @@ impl World<'_> {
     }
 
     fn expect_salvage_hint(&self, is_expected: bool) -> Result {
-        let plan = self[B]
-            .cluster
-            .mirror(&format!("failback {MIRROR} --all --dry-run"))?;
+        let preview = format!("failback {MIRROR} --all --reconcile-tables --dry-run");
+        let plan = self[B].cluster.mirror(&preview)?;
         let has_hint = plan.stdout.contains("tarn mirror salvage");
         Claim::Advice.require(
             plan.code == 0 && has_hint == is_expected,
@@ -382,17 +389,11 @@ impl World<'_> {
         self.expect_exit(&format!("{line} --yes"), 0).map(drop)
     }
 
-    /// The advised command only counts the key that differs. The operator then replaces its value.
-    fn choose_tarns_values(&self) -> Result {
-        let on_source = self.values(A, TABLE)?;
-        let preview = self.advised("tablesDiffer")?;
-        self.expect_exit(&preview, 0)?;
-        self.expect_values(A, TABLE, &on_source)?;
-        let verdict = self.await_verdict("tablesDiffer")?;
-        let has_count = verdict["advice"].to_string().contains("1 key has");
-        Claim::Advice.require(has_count, &verdict)?;
-        let replacing = preview.replace("--dry-run", "--reconcile-tables");
-        self.expect_exit(&replacing, 0).map(drop)
+    /// The advised preview is rejected. Returns the failback that keeps Tarn's values.
+    fn choose_tarns_values(&self) -> Result<String> {
+        let preview = self.advised_with("failedOver", DRY_RUN)?;
+        self.expect_choices(&preview, &["tables"])?;
+        Ok(preview.replace("--dry-run", "--reconcile-tables"))
     }
 
     fn tables(&mut self) -> Result {
@@ -402,24 +403,20 @@ impl World<'_> {
         self.follow("empty")?;
 
         let table = self.diverge()?;
-        let line = self.previewed("failedOver")? + " --reconcile-tables --deadline 1s";
-        self.expect_exit(&line, 2)?;
-        self.continue_by_choice()?;
-        self.expect_values(A, TABLE, &table)?;
+        self.expect_exit(&(self.choose_tarns_values()? + " --deadline 1s"), 2)?;
         let repeated = self.expect_exit(&format!("failover {MIRROR} --all --yes"), 0)?;
         let steps = repeated["nextSteps"].to_string();
-        let is_safe = steps.contains("--resume-mirroring") && !steps.contains("old source");
+        let is_safe = steps.contains("has begun") && !steps.contains("old source");
         Claim::Advice.require(is_safe, steps)?;
-        self.follow("failedBack")?;
+        self.continue_by_choice()?;
+        self.expect_values(A, TABLE, &table)?;
 
         let table = self.diverge()?;
-        let slow = self.previewed("failedOver")? + " --quiet-period 32s";
+        let slow = self.choose_tarns_values()? + " --quiet-period 32s";
         let output = self[B].cluster.mirror(&slow)?;
         let has_progress = output.code == 0 && output.stderr.contains("\nProgress: ");
         Claim::Advice.require(has_progress, format_args!("{output:?}"))?;
-        self.choose_tarns_values()?;
         self.expect_values(A, TABLE, &table)?;
-        self.follow("failedBack")?;
 
         let table = self.diverge()?;
         self[A].cluster.delete_topic(TABLE)?;
@@ -429,7 +426,6 @@ impl World<'_> {
         self.expect_values(A, TABLE, &table)?;
         self[B].cluster.delete_topic(TABLE)?;
         self.expect_exit(&format!("add {MIRROR} {TABLE}"), 0)?;
-        self.follow("failedBack")?;
         self.phase = Phase::Mirroring;
         self.expect_mirrored(TABLE)
     }
@@ -508,6 +504,18 @@ impl World<'_> {
         self.put(side, topic, 0)
     }
 
+    /// Does what the verdict advises for a topic that a failback has created on the source.
+    fn mirror_anew(&mut self, topic: &str) -> Result {
+        let add = format!("add {MIRROR} {topic}");
+        let steps = format!("tarn topic delete {topic}; tarn mirror {add}");
+        self.await_words("rebuilt", &steps)?;
+        self.check_read_only(topic)?;
+        self.expect_values(A, topic, &self.values(B, topic)?)?;
+        self[B].cluster.delete_topic(topic)?;
+        self.expect_exit(&add, 0)?;
+        self.expect_mirrored(topic)
+    }
+
     /// The topic `probe` was on Tarn before, and has records too.
     fn new_topics(&mut self) -> Result {
         self.mirror_orders()?;
@@ -515,34 +523,24 @@ impl World<'_> {
         self.expect_exit(&format!("failover {MIRROR} --all --offset-gap 50 --yes"), 0)?;
         self.put(B, ORDERS, 1)?;
         self.create_with_record(B, "dlq")?;
-        for (diagnosis, expected) in [
-            ("failedOver", "--all --keep-offsets --yes"),
-            ("newTopics", "dlq --copy-new-topics --keep-offsets --yes"),
-        ] {
-            let line = self.advised(diagnosis)?;
-            Claim::Advice.require(line == format!("failback {MIRROR} {expected}"), &line)?;
-            self.expect_exit(&line, 0)?;
-        }
-        self.expect_values(A, "dlq", &self.values(B, "dlq")?)?;
-        self.follow("failedBack")?;
-        self.expect_mirrored(ORDERS)?;
+        let line = self.advised("failedOver")?;
+        Claim::Advice.require(line == format!("failback {MIRROR} --all --yes"), &line)?;
+        self.expect_choices(&line, &["offsets", "newTopics"])?;
+        self.expect_exit(&format!("{line} --keep-offsets --copy-new-topics"), 0)?;
+        self.mirror_anew("dlq")?;
 
-        // The operator ignores the advice. Kafka has another topic with one of the new names.
+        // The operator names only the mirrored topics, and then gives up one of the new ones.
         self.expect_exit(&format!("failover {MIRROR} --all --yes"), 0)?;
-        for (side, topic) in [(B, "audit"), (B, "taken"), (A, "taken")] {
-            self.create_with_record(side, topic)?;
+        for topic in ["audit", "unwanted"] {
+            self.create_with_record(B, topic)?;
         }
-        let resume = format!("failback {MIRROR} --all --resume-mirroring --yes");
-        self.expect_exit(&resume, 0)?;
+        self.expect_exit(&format!("failback {MIRROR} {ORDERS} dlq --yes"), 0)?;
         self.create_with_record(B, "later")?;
-        let both = self.advised_with("newTopics", " audit taken --copy-new-topics")?;
-        self.expect_exit(&both, 1)?;
+        self.await_words("newTopics", " audit unwanted --copy-new-topics")?;
+        self.expect_exit(&format!("failback {MIRROR} unwanted --release --yes"), 0)?;
         let alone = self.advised_with("newTopics", " audit --copy-new-topics")?;
         self.expect_exit(&alone, 0)?;
-        self.await_words("newTopics", &format!("{MIRROR} taken --release"))?;
-        self.await_no_action("newTopics")?;
-        self.expect_exit(&format!("failback {MIRROR} taken --release --yes"), 0)?;
-        self.expect_values(A, "audit", &self.values(B, "audit")?)?;
+        self.mirror_anew("audit")?;
         self.expect_mirrored(ORDERS)
     }
 
@@ -567,13 +565,13 @@ impl World<'_> {
         self.put(B, ORDERS, 1)?;
         let orders = self.values(B, ORDERS)?;
         let commands = self.commands_in_advice("create back")?;
-        self.run_on_source(&commands[0].replace("HOST:PORT", &self[B].bootstrap()))?;
+        self.run_on_source(&commands[0])?;
         self.run_on_source(&format!("{} --yes", commands[1]))?;
         self.expect_values(A, ORDERS, &orders)?;
 
-        let commands = self.commands_in_advice("promote")?;
+        self.commands_in_advice("promote")?;
         self.run_on_source(&format!("promote back {ORDERS} --quiet-period 1s --yes"))?;
-        self.expect_exit(&format!("{} --yes", commands[0]), 0)?;
+        self.expect_exit(&self.advised_with("reverseMirror", "their standby")?, 0)?;
         self.expect_mirrored(ORDERS)
     }
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::claims::Claim;
-use super::faults::KILLED;
+use super::faults::{Interruption, KILLED};
 use super::plan::Command;
 use super::records::check_contains;
 use super::world::{MIRROR_CONFIG, MIRROR_YAML, Phase, World, request_timeout};
 use crate::ledger::Ledger;
+use crate::operator::Milestone;
 use crate::requests::{MIRROR, Result, TOPIC};
 use crate::state::Side;
 
@@ -76,9 +77,8 @@ impl World<'_> {
             }
             Command::Promote => format!("promote {target} {quiet} --lease 5s"),
             Command::Unfence => format!("unfence {MIRROR} --all"),
-            Command::Failback => format!("failback {target} {quiet} --deadline 20s"),
-            Command::FailbackAndResume => {
-                self.command_line(Command::Failback) + " --resume-mirroring"
+            Command::Failback => {
+                format!("failback {target} {quiet} --deadline 20s --skip-lost {TOPIC}")
             }
             Command::FailbackKeepingOffsets => {
                 self.command_line(Command::Failback) + " --keep-offsets"
@@ -102,6 +102,16 @@ impl World<'_> {
         let is_killed = code == i32::from(KILLED);
         Claim::Outcome.require(is_valid || is_killed, format_args!("{line}: {output:?}"))?;
         Ok(Outcome { code, json })
+    }
+
+    /// Kills a failback when it has sent the request of the milestone, and lets that one arrive.
+    pub(super) fn kill_failback(&self, milestone: Milestone, line: &str) -> Result {
+        self.host.count_from(Some(milestone));
+        self.host.interrupt(Some((Interruption::Kill, 0)));
+        self.expect_exit(line, KILLED.into())?;
+        self.host.interrupt(None);
+        self.host.sleep(Duration::from_secs(2));
+        Ok(())
     }
 
     /// The JSON of a command that the model runs for its own checks.
@@ -183,9 +193,7 @@ impl World<'_> {
         match command {
             Command::Failover | Command::ConsistentFailover => self.fail_over(command),
             Command::Promote => self.promote(),
-            Command::Failback | Command::FailbackAndResume | Command::FailbackKeepingOffsets => {
-                self.fail_back(command)
-            }
+            Command::Failback | Command::FailbackKeepingOffsets => self.fail_back(command),
             Command::Create | Command::Unfence => self.complete(command).map(drop),
             Command::Add => self.add(),
             Command::Pause => self.complete(command).map(|_| self.phase = Phase::Paused),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::host::{Background, Host};
-use crate::operator::CtrlC;
+use crate::operator::{CtrlC, Milestone};
 
 /// The process name of a command, unless it runs beside another one.
 pub const TOOL: &str = "tool";
@@ -89,6 +89,8 @@ pub trait Faults: Host {
     fn press(&self, ctrl_c: CtrlC);
     /// Counts and interrupts only the requests of this API from now on.
     fn count_only(&self, api_key: i16);
+    /// Counts no request until this one, and all from it on. `None` counts all requests at once.
+    fn count_from(&self, milestone: Option<Milestone>);
     /// Interrupts the next command at the request with this index. Returns how many requests
     /// commands have sent since the last call.
     fn interrupt(&self, interruption: Option<(Interruption, usize)>) -> usize;

@@ -81,10 +81,10 @@ impl Generator {
             self.sometimes_broken(20, &[Command::Unfence]);
         }
         match self.random.below(10) {
-            0..3 => self.sometimes_broken(80, &[Command::FailbackAndResume]),
-            3..5 => {
+            0..4 => self.sometimes_broken(80, &[Command::Failback]),
+            4 => {
+                self.steps.push(Step::StopBeforeTruncation);
                 self.sometimes_broken(80, &[Command::Failback]);
-                self.sometimes_broken(30, &[Command::FailbackAndResume]);
             }
             5 => self.sometimes_broken(100, &[Command::Delete]),
             _ => {}
@@ -156,7 +156,7 @@ impl Generator {
     fn commands(&mut self, commands: &[Command]) {
         for command in commands {
             let (percent, requests) = match command {
-                Command::Failback | Command::FailbackAndResume => (50, 150),
+                Command::Failback => (50, 200),
                 _ => (10, 30),
             };
             if self.random.percent(percent) {

@@ -127,6 +127,8 @@ pub enum Step {
     Interrupt(Interruption, usize),
     /// Makes that index count only the requests with this API key.
     CountOnly(i16),
+    /// Kills a failback once it has moved the group. The clusters are repaired first.
+    StopBeforeTruncation,
     /// Fails unless a failback has kept the offsets of all records, log ends and the group.
     ExpectEqualOffsets,
     /// Runs a command. A change that fails is repeated, if necessary after a [`Step::Heal`]. One
@@ -150,8 +152,8 @@ pub enum Step {
     /// Kills a failback while it reconciles a table, and repeats it. The mirror must be empty. The
     /// step ends the run.
     KillReconciliation(AfterKill),
-    /// Writes to a topic of one partition that has failed over, fails it back, and resumes
-    /// mirroring. The step ends the run.
+    /// Writes to a topic of one partition that has failed over, kills its failback before the
+    /// truncation, and finishes that failback. The step ends the run.
     ResumeAfterFailback(Resumption),
     /// Fails back shortly before the offsets of groups expire on the source. The mirror must be
     /// empty. The step ends the run.
@@ -182,19 +184,18 @@ pub enum AfterKill {
 /// The circumstances of a [`Step::ResumeAfterFailback`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resumption {
-    /// The destination has a late record, and no producer writes to the source now.
-    QuietSource,
-    /// The destination has a late record, and a producer writes to the source.
+    /// The first run is killed at the request with this index instead, and a client then writes.
+    FirstRunKilledAt(usize),
+    /// A producer writes to the source.
     BusySource,
-    /// `mirror.cut.max.bytes` is 0, and no record is late.
+    /// `mirror.cut.max.bytes` is 0.
     NoLimitNeeded,
-    /// As `BusySource`, but the limit is 0 at first, and then holds only the late record.
-    LateWithoutRoom,
-    /// With that limit, the command is killed at the request with this index.
+    /// As `BusySource`, with a limit below the size of the copy. The command is killed at the
+    /// request with this index.
     KilledAt(usize),
     /// With that limit, the leader is killed once the topic is added.
     LeaderChange,
-    /// The source has lost the copy, and a producer writes to it.
+    /// The source has lost the copy, and a producer writes to it for a while.
     AfterLossOfCopy,
     /// The command is killed after its consent. The source then loses the copy, and an hour later
     /// another command adds the topic.
@@ -322,7 +323,6 @@ pub enum Command {
     Promote,
     Unfence,
     Failback,
-    FailbackAndResume,
     Delete,
     // The generator does not use the variants below; scripts do.
     SetOffsetGap,

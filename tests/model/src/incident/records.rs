@@ -358,6 +358,19 @@ impl World<'_> {
         Claim::Mirroring.require(is_rejected, "the mirror accepted a write")
     }
 
+    /// Writes a record to the destination. Returns false if the topic is read-only.
+    pub(super) fn offer_write(&mut self, topic: &str) -> Result<bool> {
+        let mut batch = self.next_batch(0, ACKS_ALL);
+        batch.topic = topic.into();
+        let produced = self.available(Side::B, "answer a write", |it| it.produce(&batch))?;
+        Ok(!matches!(produced, Produced::ReadOnly))
+    }
+
+    pub(super) fn check_read_only(&mut self, topic: &str) -> Result {
+        let is_accepted = self.offer_write(topic)?;
+        Claim::Failback.require(!is_accepted, format_args!("{topic} accepts a write"))
+    }
+
     /// A consumer could miss a truncation, because the mirror copies the records again.
     pub(super) fn check_nothing_is_truncated(&self) -> Result {
         let site = &self[Side::B];

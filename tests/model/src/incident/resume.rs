@@ -1,4 +1,4 @@
-//! Resumes mirroring after a failback, and checks where each record of the destination ends up.
+//! Kills a failback, finishes it, and checks where each record of the destination ends up.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use super::plan::Resumption;
 use super::records::{ACKS_ALL, append};
 use super::world::World;
 use crate::cluster::Cluster;
+use crate::operator::Milestone;
 use crate::requests::{
     Command, Damage, End, Fault, MIRROR, Outage, Producer, Protocol, Result, TOPIC, Transaction,
 };
@@ -22,14 +23,11 @@ const COPIED_RECORDS: usize = 400;
 /// One record fits, but the copied ones do not.
 const SMALL_LIMIT: u64 = 3_000;
 const LARGE_LIMIT: u64 = 1_000_000;
-const UNFINISHED: i32 = 2;
-const DIFFERENT: i32 = 3;
+const REJECTED: i32 = 1;
 const ADD_TOPICS_TO_MIRROR: i16 = 95;
-/// The plan of an add sends the first request of that API, as a dry run.
+/// The plan of an add sends the first request of that API, as a dry run. It follows the consent.
+const PLANNING_ADD: usize = 0;
 const COMMITTING_ADD: usize = 1;
-const PREVIEW_MIRROR_CUTS: i16 = 10015;
-/// The plan and the run each measure the partition with this API, before the consent is stored.
-const PREVIEW_AFTER_CONSENT: usize = 2;
 const TRANSACTION: Transaction = Transaction {
     id: 1,
     protocol: Protocol::V2,
@@ -43,10 +41,6 @@ fn failback() -> String {
     format!("failback {MIRROR} --all --quiet-period 500ms --yes")
 }
 
-fn resume() -> String {
-    failback() + " --resume-mirroring"
-}
-
 impl World<'_> {
     pub(super) fn resume_after_failback(&mut self, resumption: Resumption) -> Result {
         self.write_ids(B, COPIED_RECORDS)?;
@@ -55,6 +49,7 @@ impl World<'_> {
         match resumption {
             Resumption::AfterLossOfCopy => return self.resume_after_loss(&copied),
             Resumption::AddAfterLossOfCopy => return self.add_after_loss(&copied),
+            Resumption::FirstRunKilledAt(request) => return self.kill_first_run(request, copied),
             _ => {}
         }
         let plan = self.expect_exit(&format!("{} --dry-run", failback()), 0)?;
@@ -63,27 +58,34 @@ impl World<'_> {
             && cost["bytes"].as_u64() > Some(SMALL_LIMIT)
             && cost["unsavedPartitions"] == 0;
         Claim::Outcome.require(is_stated, cost)?;
-        self.expect_exit(&failback(), 0)?;
+        self.kill_failback(Milestone::Move, &failback())?;
         self.write_ids(A, 1)?;
         match resumption {
-            Resumption::QuietSource => self.resume_with_quiet_source(&copied),
             Resumption::NoLimitNeeded => self.resume_without_saving(&copied),
             Resumption::WithdrawalDuringAdd => self.withdraw_during_add(&copied),
             _ => self.resume_with_busy_source(resumption, &copied),
         }
     }
 
-    fn resume_with_quiet_source(&mut self, copied: &Ids) -> Result {
-        let late = self.write_ids(B, 1)?;
-        self.expect_exit(&resume(), 0)?;
-        self.expect_notice(0)?;
-        let all = copied | &late;
-        self.expect_resumed(&all, &all)
+    /// The history says whether the cutover has happened, and a write shows whether it is enforced.
+    fn kill_first_run(&mut self, request: usize, mut written: Ids) -> Result {
+        self.run_until_killed(request)?;
+        let history = self.expect_exit(&format!("history {MIRROR} --kind failback"), 0)?;
+        let is_cut_over = history["events"].to_string().contains("cutover");
+        self.note(&format!("  it has made the cutover: {is_cut_over}"));
+        let is_accepted = self.offer_write(TOPIC)?;
+        Claim::Failback.require(is_accepted != is_cut_over, &history)?;
+        written.extend(is_accepted.then_some(self.last_id));
+        self.expect_exit(&failback(), 0)?;
+        let copies = self.available(A, "serve its log", |cluster| cluster.consume(TOPIC))?;
+        let is_once = copies[0].records.len() == self.ids_of(A)?.len();
+        Claim::Failback.require(is_once, format_args!("{copies:?}"))?;
+        self.expect_resumed(&written, &written)
     }
 
     fn resume_without_saving(&mut self, copied: &Ids) -> Result {
         self.set_limit(0)?;
-        let report = self.expect_exit(&resume(), 0)?;
+        let report = self.expect_exit(&failback(), 0)?;
         Claim::Outcome.require(report["resumption"]["unsavedPartitions"] == 1, &report)?;
         self.expect_resumed(copied, &Ids::new())?;
 
@@ -103,7 +105,7 @@ impl World<'_> {
         for steps in 0..20 {
             self.host
                 .interrupt(Some((Interruption::Kill, COMMITTING_ADD)));
-            self.expect_exit(&resume(), KILLED.into())?;
+            self.expect_exit(&failback(), KILLED.into())?;
             self.host.interrupt(None);
             self.host.sleep(distance * 5 * steps);
             self.execute(&format!("failback {MIRROR} --all --release --yes"), "60s")?;
@@ -122,64 +124,53 @@ impl World<'_> {
 
     fn resume_with_busy_source(&mut self, resumption: Resumption, copied: &Ids) -> Result {
         let producer = self.open_transaction()?;
-        let late = self.write_ids(B, 1)?;
-        let mut saved = late.clone();
+        let mut saved = Ids::new();
         match resumption {
             Resumption::BusySource => saved.extend(copied),
-            Resumption::LateWithoutRoom => {
-                self.set_limit(0)?;
-                self.expect_lack_of_room(&late)?;
-                self.set_limit(SMALL_LIMIT)?;
-            }
             _ => self.set_limit(SMALL_LIMIT)?,
         }
         match resumption {
             Resumption::KilledAt(request) => self.resume_after_kill(request)?,
             Resumption::LeaderChange => self.resume_at_new_leader()?,
             _ => {
-                let report = self.expect_late_records()?;
-                Claim::Outcome.require(report["resumption"]["lateRecords"] == 1, &report)?;
+                let report = self.expect_exit(&failback(), 0)?;
                 let truncated = &report["resumption"]["records"];
-                Claim::Outcome.require(*truncated == copied.len() + 1, &report)?;
+                Claim::Outcome.require(*truncated == copied.len(), &report)?;
             }
         }
         self.commit_transaction(producer)?;
-        // The status has only the notices of leaders, and the first leader may lead again.
-        if resumption != Resumption::LeaderChange {
-            self.expect_notice(late.len())?;
-        }
-        self.expect_resumed(copied, &saved)?;
         self.expect_notice(0)?;
-        let is_left = self.ids_of(A)?.is_disjoint(&late);
-        Claim::Failback.require(is_left, "a late record was copied beside another producer")
+        self.expect_resumed(copied, &saved)
     }
 
-    fn resume_after_kill(&self, request: usize) -> Result {
+    /// A run with fewer requests succeeds.
+    fn run_until_killed(&self, request: usize) -> Result {
         self.host.interrupt(Some((Interruption::Kill, request)));
-        let code = self.execute(&resume(), "60s")?.code;
+        let code = self.execute(&failback(), "60s")?.code;
         let requests = self.host.interrupt(None);
-        self.note(&format!("  resuming has sent {requests} requests"));
-        let is_expected = code == i32::from(KILLED) || code == DIFFERENT;
+        self.note(&format!("  the run has sent {requests} requests"));
+        let is_expected = code == i32::from(KILLED) || code == 0;
         Claim::Outcome.require(is_expected, format_args!("it exits with {code}"))?;
         // The last request of the killed run arrives.
         self.host.sleep(Duration::from_secs(2));
+        Ok(())
+    }
+
+    fn resume_after_kill(&self, request: usize) -> Result {
+        self.run_until_killed(request)?;
         let configs = self.expect_exit(&format!("config {MIRROR}"), 0)?;
         let is_set =
             |row: &Value| row["key"] == "mirror.allow.full.truncation" && row["value"] == "true";
         let is_allowed = rows(&configs["configs"]).iter().any(is_set);
         Claim::Truncation.require(!is_allowed, "the whole mirror may be truncated")?;
-
-        let rerun = self.execute(&resume(), "60s")?;
-        // The checkpoints are deleted only after the late record is reported.
-        let has_nothing_left = rerun.code == 0 && rerun.json["unchanged"][0] == TOPIC;
-        Claim::Outcome.require(rerun.code == DIFFERENT || has_nothing_left, &rerun.json)
+        self.expect_exit(&failback(), 0).map(drop)
     }
 
     fn kill_after_consent(&self) -> Result {
-        self.host.count_only(PREVIEW_MIRROR_CUTS);
-        let kill = (Interruption::Kill, PREVIEW_AFTER_CONSENT);
+        self.host.count_only(ADD_TOPICS_TO_MIRROR);
+        let kill = (Interruption::Kill, PLANNING_ADD);
         self.host.interrupt(Some(kill));
-        self.expect_exit(&resume(), KILLED.into())?;
+        self.expect_exit(&failback(), KILLED.into())?;
         self.host.interrupt(None);
         Ok(())
     }
@@ -197,29 +188,29 @@ impl World<'_> {
         })?;
         self[B].cluster.inject(leader, Fault::Up)?;
         self.repair()?;
-        self.expect_late_records().map(drop)
+        self.expect_exit(&failback(), 0).map(drop)
     }
 
     /// The source returns to a backup from before the failback, and its applications start.
     fn resume_after_loss(&mut self, copied: &Ids) -> Result {
         self.restart_source(Fault::Backup)?;
-        self.expect_exit(&failback(), 0)?;
+        self.kill_failback(Milestone::Move, &failback())?;
         self.restart_source(Fault::Damage(Damage::Stale))?;
         self.write_ids(A, 1)?;
         let producer = self.open_transaction()?;
         self.set_limit(SMALL_LIMIT)?;
-        self.expect_lack_of_room(copied)?;
-        self.set_limit(LARGE_LIMIT)?;
-        self.expect_late_records()?;
+        self.expect_exit(&failback(), REJECTED)?;
+        let is_kept = self.ids_of(B)?.is_superset(copied);
+        Claim::Records.require(is_kept, "records were truncated without being saved")?;
+        self.expect_rejected_add()?;
         self.commit_transaction(producer)?;
-        self.expect_notice(copied.len())?;
-        self.expect_resumed(&Ids::new(), copied)
+        self.expect_exit(&failback(), 0)?;
+        self.expect_resumed(copied, &Ids::new())
     }
 
     /// The killed run has allowed the leader to drop the copied records without saving them.
     fn add_after_loss(&mut self, copied: &Ids) -> Result {
         self.restart_source(Fault::Backup)?;
-        self.expect_exit(&failback(), 0)?;
         self.set_limit(SMALL_LIMIT)?;
         self.kill_after_consent()?;
         self.restart_source(Fault::Damage(Damage::Stale))?;
@@ -287,14 +278,6 @@ impl World<'_> {
         Ok(logs[0].records.iter().map(|(_, it)| it.id).collect())
     }
 
-    fn expect_late_records(&self) -> Result<Value> {
-        let report = self.expect_exit(&resume(), DIFFERENT)?;
-        let message = report["error"]["message"].as_str().unwrap_or_default();
-        let is_reported = report["resumed"] == true && message.contains("truncated export");
-        Claim::Outcome.require(is_reported, &report)?;
-        Ok(report)
-    }
-
     /// The status reports so many saved records that await their export.
     fn expect_notice(&self, records: usize) -> Result {
         let words = format!("{records} truncated record");
@@ -309,17 +292,6 @@ impl World<'_> {
                 None => records == 0,
             }
         })
-    }
-
-    /// The remedy deletes nothing, and the destination still has the records that it cannot save.
-    fn expect_lack_of_room(&self, kept: &Ids) -> Result {
-        let report = self.expect_exit(&resume(), UNFINISHED)?;
-        let message = report["error"]["message"].as_str().unwrap_or_default();
-        let has_remedy = message.contains("Raise mirror.cut.max.bytes");
-        Claim::Advice.require(has_remedy && !message.contains("delete"), message)?;
-        let is_kept = self.ids_of(B)?.is_superset(kept);
-        Claim::Records.require(is_kept, "records were truncated without being saved")?;
-        self.expect_rejected_add()
     }
 
     fn expect_rejected_add(&self) -> Result {

@@ -12,6 +12,7 @@ use super::plan::{Command, Direction, Nodes};
 use super::records::{ACKS_ALL, append};
 use super::world::{Phase, World};
 use crate::cluster::{Cluster, text};
+use crate::operator::Milestone;
 use crate::random::Random;
 use crate::requests::{
     Batch, End, Fault, MIRROR, Outage, Producer, Protocol, Result, TOPIC, Transaction,
@@ -250,8 +251,10 @@ impl Incident<'_, '_> {
         }
         self.check(&lost)?;
 
-        let failbacks = [Command::Failback, Command::FailbackKeepingOffsets];
-        self.world.complete(self.random.pick(failbacks))?;
+        let offsets = self.random.pick(["=false", ""]);
+        let failback = self.world.command_line(Command::Failback);
+        let failback = format!("{failback} --keep-offsets{offsets}");
+        self.world.kill_failback(Milestone::Move, &failback)?;
         self.world.phase = Phase::FailedBack;
         self.world.write()?;
         self.expect(

@@ -29,10 +29,10 @@ impl World<'_> {
         self.expect_exit(&salvage, 0)?;
         self.expect_unexported(3)?;
 
-        // Resuming saves this record too, but the source has it.
+        // The truncation saves this record too, but the source has it.
         self.put(B, ORDERS, KEY)?;
         let failback = format!("failback {MIRROR} --all --quiet-period 500ms --yes");
-        self.expect_exit(&format!("{failback} --resume-mirroring"), 0)?;
+        self.expect_exit(&failback, 0)?;
         self.crash(B, Nodes::All, Duration::from_secs(1))?;
         self.expect_healthy_with("tarn mirror truncated export")?;
         self.expect_unexported(3)?;

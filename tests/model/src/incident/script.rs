@@ -14,6 +14,7 @@ use super::records::{ACKS_ALL, append};
 use super::world::World;
 use crate::cluster::text;
 use crate::host::Output;
+use crate::operator::Milestone;
 use crate::requests::{
     Admin, Damage, Fault, MIRROR, Outage, Produced, Producer, Record, Result, Transaction,
 };
@@ -135,6 +136,13 @@ impl World<'_> {
             ["kill-at-deletion", ref command @ ..] => {
                 self.kill_at(DELETE_TOPICS, 0, &command.join(" "))?;
             }
+            ["kill-at-cutover", ref command @ ..] => {
+                self.kill_failback(Milestone::Cutover, &command.join(" "))?;
+            }
+            ["kill-at-move", ref command @ ..] => {
+                self.kill_failback(Milestone::Move, &command.join(" "))?;
+            }
+            ["expect-read-only", topic] => self.check_read_only(topic)?,
             ["mark"] => progress.mark = format!("{:.3}", jiff::Timestamp::now()),
             ["settle"] => self.host.sleep(SETTLE_TIME),
             ["skip-hours", hours] => self.host.skip(Duration::from_hours(number(hours)?)),
@@ -198,6 +206,8 @@ impl World<'_> {
             ["expect-distinct", topic, count] => {
                 return self.expect_distinct(side, topic, number(count)?);
             }
+            ["expect-ids", topic, ref ids @ ..] => return self.expect_ids(side, topic, ids),
+            ["expect-saved", id] => return self.expect_saved(number(id)?),
             ["expect-compaction", state] => return self.expect_compaction(side, state),
             ["set-policy", topic, policy] => return self.set_config(side, topic, POLICY, policy),
             ["set-codec", topic, codec] => return self.set_config(side, topic, CODEC, codec),
@@ -227,6 +237,20 @@ impl World<'_> {
             _ => return self.send_for_undo(side, words),
         };
         self.available(side, "serve a request", |cluster| cluster.admin(&request))
+    }
+
+    /// Waits until the first partition has exactly these records. A script's IDs begin at 1.
+    fn expect_ids(&self, side: Side, topic: &str, ids: &[&str]) -> Result {
+        self.eventually(Claim::Records, side, "have the records", |cluster| {
+            let log = cluster.consume(topic)?.remove(0);
+            let found = Vec::from_iter(log.records.iter().map(|(_, it)| it.id.to_string()));
+            (found == ids).then_some(()).ok_or(found.join(" "))
+        })
+    }
+
+    fn expect_saved(&self, id: u32) -> Result {
+        let saved = self.available(Side::B, "export", |cluster| cluster.saved_records())?;
+        Claim::Records.require(saved.contains(&id), format_args!("{saved:?} are saved"))
     }
 
     /// Writes a record whose timestamp is not the time of the write.

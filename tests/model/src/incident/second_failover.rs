@@ -2,6 +2,7 @@
 
 use super::claims::Claim;
 use super::world::World;
+use crate::operator::Milestone;
 use crate::requests::{Admin, MIRROR, Result};
 use crate::state::Side::{self, A, B};
 
@@ -19,12 +20,13 @@ impl World<'_> {
         self.expect_values(B, TABLE, &self.values(A, TABLE)?)?;
 
         let failover = format!("failover {MIRROR} --all --consistent=false --yes");
-        let failback = format!("failback {MIRROR} --all --quiet-period 500ms --yes");
+        let failback =
+            format!("failback {MIRROR} --all --quiet-period 500ms --reconcile-tables --yes");
         self.expect_exit(&failover, 0)?;
         for _ in 0..LOST_RECORDS {
             self.put(A, TABLE, KEY)?;
         }
-        self.expect_exit(&format!("{failback} --reconcile-tables"), 0)?;
+        self.kill_failback(Milestone::Move, &failback)?;
         let on_source = self.offsets_in_table(A)?;
         // The mirrored record, the lost ones, and the value that the failback has appended.
         let is_reconciled = on_source.len() == 1 + LOST_RECORDS + 1;
@@ -32,7 +34,7 @@ impl World<'_> {
 
         let throttle = format!("config {MIRROR} --set mirror.throttled.rate=1 --yes");
         self.expect_exit(&throttle, 0)?;
-        self.expect_exit(&format!("{failback} --resume-mirroring"), 0)?;
+        self.expect_exit(&failback, 0)?;
         self.expect_exit(&failover, 0)?;
         let mirrored = self.offsets_in_table(B)?;
         let is_behind = mirrored.len() < on_source.len() && on_source.starts_with(&mirrored);
@@ -43,9 +45,10 @@ impl World<'_> {
         let report = self.expect_exit(&salvage, 0)?;
         Claim::Salvage.require(report["newRecords"] == lost, &report)?;
         self.put(B, TABLE, KEY + 1)?;
-        let report = self.expect_exit(&failback, 0)?;
+        let report = self.expect_exit(&failback.replace("--yes", "--dry-run"), 0)?;
         let is_counted = report["partitions"][0]["kafkaOnlyRecords"] == lost;
         Claim::Failback.require(is_counted, &report)?;
+        self.kill_failback(Milestone::Move, &failback)?;
 
         // The destination has the record that the second failback has copied.
         let delete = format!("truncated delete {MIRROR} --all --salvaged --yes");

@@ -33,8 +33,9 @@ impl World<'_> {
 
         let table = match after_kill {
             AfterKill::NoWrite => {
+                let on_tarn = self.values(B, DIFFERING)?;
                 self.expect_exit(&reconciling, 0)?;
-                return self.expect_values(A, DIFFERING, &self.values(B, DIFFERING)?);
+                return self.expect_values(A, DIFFERING, &on_tarn);
             }
             AfterKill::WriteToDifferingTable => DIFFERING,
             AfterKill::WriteWithoutCheckpoints => {
@@ -47,7 +48,7 @@ impl World<'_> {
         let written = self.last_id;
         let rerun = self.execute(&reconciling, "60s")?;
         self.note(&format!("  the next run exits with {}", rerun.code));
-        self.expect_exit(&plain, 0)?;
+        self.expect_exit(&format!("{plain} --reconcile-tables=false"), 0)?;
         let values = self.values(A, table)?;
         let is_kept = values.get(&MIRRORED_KEY) == Some(&written);
         let detail = format_args!("{table} has {values:?}, but an application wrote {written}");

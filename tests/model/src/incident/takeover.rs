@@ -8,9 +8,10 @@ use super::claims::Claim;
 use super::commands::rows;
 use super::plan::Command;
 use super::world::{Phase, World};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, text};
 use crate::ledger::Ledger;
-use crate::requests::{Log, MIRROR, Record, Result};
+use crate::operator::Milestone;
+use crate::requests::{Log, MIRROR, Record, Result, TOPIC};
 use crate::run::whole_transactions;
 use crate::state::Side;
 
@@ -124,11 +125,56 @@ impl World<'_> {
         )
     }
 
-    pub(super) fn fail_back(&mut self, command: Command) -> Result {
-        let resumes = command == Command::FailbackAndResume;
-        let report = self.complete(command)?;
-        self.has_truncated |= resumes;
+    pub(super) fn stop_before_truncation(&mut self) -> Result {
         self.repair()?;
+        self.kill_failback(Milestone::Move, &self.command_line(Command::Failback))?;
+        let kafka = self.check_copy()?;
+        for (log, copy) in self.final_logs(Side::B)?.iter().zip(&kafka) {
+            let [written, copied] = [log, copy].map(|it| records_with(it, self.takeover_id + 1..));
+            Claim::Failback
+                .require(copied == written, format_args!("{copied:?} of {written:?}"))?;
+        }
+        self.phase = Phase::FailedBack;
+        self.check_read_only(TOPIC)
+    }
+
+    pub(super) fn fail_back(&mut self, command: Command) -> Result {
+        let mut tarn = Vec::new();
+        if command == Command::FailbackKeepingOffsets {
+            tarn = self.final_logs(Side::B)?;
+        }
+        let report = self.complete(command)?;
+        self.has_truncated = true;
+        self.repair()?;
+        let kafka = self.check_copy()?;
+        if self.phase == Phase::FailedOver {
+            self.check_truncated_records(&kafka)?;
+            // A run that only finishes the truncation reports no partitions.
+            for (partition, row) in rows(&report["partitions"]).iter().enumerate() {
+                let copied = records_with(&kafka[partition], self.takeover_id + 1..);
+                let is_counted = row["copiedRecords"] == copied.len();
+                Claim::Failback.require(is_counted, format_args!("{row}: {copied:?}"))?;
+                if let Some(log) = tarn.get(partition) {
+                    self.check_reported_offsets(&row["offsets"], log, &kafka[partition])?;
+                }
+            }
+        }
+        let offsets =
+            |logs: &[Log]| Vec::from_iter(logs.iter().map(|log| (self.new_offsets(log), log.end)));
+        let on_tarn = (offsets(&tarn), self[Side::B].position);
+        let on_kafka = (offsets(&kafka), self.position(Side::A)?);
+        let has_moved = on_tarn != on_kafka;
+        self.offset_difference = has_moved.then(|| format!("{on_tarn:?} and {on_kafka:?}"));
+        self.phase = Phase::Mirroring;
+        self[Side::B].known.fill(Ledger::default());
+        self.acknowledged.clear();
+        self.write()?;
+        self.catch_up()?;
+        self.heal()
+    }
+
+    /// Kafka has each known record of the destination once and in order. Returns its logs.
+    fn check_copy(&mut self) -> Result<Vec<Log>> {
         let kafka = self.final_logs(Side::A)?;
         if self.phase == Phase::FailedOver {
             self.check_failback_position(&kafka[0])?;
@@ -142,27 +188,25 @@ impl World<'_> {
             let detail = format_args!("partition {partition} has {copied:?} of {known:?}");
             Claim::Failback.require(is_ordered && is_complete, detail)?;
         }
-        if resumes {
-            self.phase = Phase::Mirroring;
-            self[Side::B].known.fill(Ledger::default());
-            self.acknowledged.clear();
-            self.write()?;
-            self.catch_up()?;
-            return self.heal();
-        }
-        // Tarn still has its log, including what it committed only after the command.
-        let reported = rows(&report["partitions"]);
-        for (partition, log) in self.final_logs(Side::B)?.iter().enumerate() {
-            let written = records_with(log, self.takeover_id + 1..);
-            let copied = records_with(&kafka[partition], self.takeover_id + 1..);
-            let row = &reported[partition];
-            let is_exact = copied == written && row["copiedRecords"] == copied.len();
-            Claim::Failback.require(is_exact, format_args!("{row}: {copied:?} of {written:?}"))?;
-            if command == Command::FailbackKeepingOffsets {
-                self.check_reported_offsets(&row["offsets"], log, &kafka[partition])?;
+        Ok(kafka)
+    }
+
+    /// Kafka also has the committed records that no client of the destination has seen.
+    fn check_truncated_records(&self, kafka: &[Log]) -> Result {
+        let export = format!("truncated export {MIRROR}");
+        let saved = self.available(Side::B, "export", |cluster| cluster.subcommand(&export))?;
+        for line in saved.lines() {
+            let record: Value = serde_json::from_str(line).map_err(text)?;
+            let is_committed = record["status"] == "plain" || record["status"] == "committed";
+            let id = record["value"]
+                .as_str()
+                .and_then(|id| id.trim().parse::<u32>().ok());
+            if let Some(id) = id.filter(|id| is_committed && *id > self.takeover_id) {
+                let mut logs = kafka.iter();
+                let is_copied = logs.any(|log| !records_with(log, id..=id).is_empty());
+                Claim::Failback.require(is_copied, format_args!("Kafka lacks {line}"))?;
             }
         }
-        self.phase = Phase::FailedBack;
         Ok(())
     }
 
@@ -190,14 +234,9 @@ impl World<'_> {
         Claim::Failback.require(is_true, format_args!("{reported} for {pairs:?}"))
     }
 
-    pub(super) fn expect_equal_offsets(&mut self) -> Result {
-        let mut found = Vec::new();
-        for side in Side::BOTH {
-            let logs = self.final_logs(side)?;
-            let offsets = Vec::from_iter(logs.iter().map(|log| (self.new_offsets(log), log.end)));
-            found.push((offsets, self.position(side)?));
-        }
-        Claim::Failback.require(found[0] == found[1], format_args!("{found:?}"))
+    pub(super) fn expect_equal_offsets(&self) -> Result {
+        let difference = self.offset_difference.as_ref();
+        difference.map_or(Ok(()), |found| Err(Claim::Failback.violated(found)))
     }
 
     /// The group has an offset on Kafka, and it is not after the copy of any unread record.

@@ -46,7 +46,6 @@ impl World<'_> {
         self.write_items(Side::B, tour)?;
         self.time("failback", "--all --yes")?;
         self.check_items_returned(tour)?;
-        self.time("failback --resume-mirroring", "--all --yes")?;
         self.time("truncated list", "")?;
         self.time("truncated export", "")?;
         self.time("truncated delete", "--all --yes")?;

@@ -33,6 +33,7 @@ pub(super) enum Phase {
     Mirroring,
     Paused,
     FailedOver,
+    /// A failback has moved the group, and has not truncated the topic.
     FailedBack,
 }
 
@@ -98,6 +99,8 @@ pub(super) struct World<'a> {
     pub(super) last_id: u32,
     /// The last id before the destination took over.
     pub(super) takeover_id: u32,
+    /// How the offsets of the two clusters differed after the latest failback.
+    pub(super) offset_difference: Option<String>,
     pub(super) acknowledged: Vec<Acknowledged>,
     /// The records of all attempted transactions, with their partitions.
     pub(super) transactions: Vec<(usize, Record)>,
@@ -172,6 +175,7 @@ impl<'a> World<'a> {
             advised_line: None,
             last_id: 0,
             takeover_id: 0,
+            offset_difference: None,
             acknowledged: Vec::new(),
             transactions: Vec::new(),
         };

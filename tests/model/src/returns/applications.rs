@@ -113,14 +113,6 @@ fn batch_of(topic: Topic, producer: Producer, records: &[Record]) -> Batch {
     }
 }
 
-/// Returns the offset of the first record.
-fn append(cluster: &Cluster<'_>, topic: Topic, batch: &Batch, timestamp_ms: i64) -> Result<i64> {
-    match cluster.produce_at(batch, timestamp_ms, value_bytes(topic))? {
-        Produced::At(offset) => Ok(offset),
-        rejected => Err(format!("{rejected:?}")),
-    }
-}
-
 fn ids_of(log: &[(i64, Record)]) -> Vec<u64> {
     Vec::from_iter(log.iter().map(|(_, record)| record.id.into()))
 }
@@ -140,8 +132,8 @@ pub(super) struct Applications<'a> {
     forgotten: Option<Topic>,
     /// The topic whose producer has nothing to write yet.
     pub(super) idle: Option<Topic>,
-    /// What a forgotten producer has written to Tarn after the failback, with its offset there.
-    late_order: Option<(i64, Record)>,
+    /// A failback has begun since the applications last moved, so Tarn may reject a write.
+    pub(super) may_be_cut_over: bool,
     pub(super) has_returned: bool,
     is_slow: bool,
     next_round_at: Duration,
@@ -171,7 +163,7 @@ impl<'a> Applications<'a> {
             producers,
             forgotten: None,
             idle: None,
-            late_order: None,
+            may_be_cut_over: false,
             has_returned: false,
             is_slow: false,
             next_round_at: Duration::ZERO,
@@ -258,9 +250,13 @@ impl<'a> Applications<'a> {
         let first_id = self.last_id + 1;
         let running = self.running;
         self.update_member()?;
-        if let Some(side) = self.side_of(Topic::Orders).filter(|_| running.readers) {
-            self.process(side, Topic::Repartition, Topic::Invoices)?;
-            self.process(side, Topic::Orders, Topic::Repartition)?;
+        for (input, output) in [
+            (Topic::Repartition, Topic::Invoices),
+            (Topic::Orders, Topic::Repartition),
+        ] {
+            if let Some(side) = self.side_of(Topic::Orders).filter(|_| running.readers) {
+                self.process(side, input, output)?;
+            }
         }
         for topic in [self.workload.inputs, &[Topic::DeadLetters]].concat() {
             let is_idle = self.idle == Some(topic) || self.absent.contains(&topic);
@@ -305,7 +301,7 @@ impl<'a> Applications<'a> {
         let world = self.world;
         let wanted = self.side_of(Topic::Orders).filter(|_| self.has_members);
         let former = std::mem::replace(&mut self.member, wanted);
-        if let Some(side) = former.filter(|_| former != wanted) {
+        if let Some(side) = former.filter(|side| former != wanted && world.is_up(*side)) {
             world.retry(side, "remove a member", |cluster| {
                 cluster.leave_group(PROCESSOR_GROUP)
             })?;
@@ -338,26 +334,58 @@ impl<'a> Applications<'a> {
         record
     }
 
-    /// Returns the offset of the first record.
-    fn write(&mut self, side: Side, topic: Topic, records: &[Record]) -> Result<i64> {
+    /// The applications on Tarn stop when it rejects a write.
+    fn write(&mut self, side: Side, topic: Topic, records: &[Record]) -> Result {
         let timestamp_ms = match topic {
             Topic::Traces => NO_TIMESTAMP,
             Topic::Readings => now_ms() - self.random.below(LATENESS_MAX_MS) as i64,
             Topic::Reminders => now_ms() + self.random.below(EARLINESS_MAX_MS) as i64,
             _ => now_ms(),
         };
-        let offset = self.send(side, topic, records, timestamp_ms)?;
-        if topic == Topic::Metrics {
-            self.unread_metrics += records.len();
-            self.unread_metrics_max = self.unread_metrics_max.max(self.unread_metrics);
+        if !self.send(side, topic, records, timestamp_ms)? {
+            return self.stop_after_rejection();
         }
+        self.count_unread(topic, records.len());
         let messages = messages_of(topic, records, timestamp_ms);
         self.ledger.wrote(side.into(), topic, messages);
-        Ok(offset)
+        Ok(())
+    }
+
+    fn stop_after_rejection(&mut self) -> Result {
+        self.world.note("Tarn rejects a write");
+        self.stop_on_tarn()
+    }
+
+    pub(super) fn count_unread(&mut self, topic: Topic, records: usize) {
+        if topic == Topic::Metrics {
+            self.unread_metrics += records;
+            self.unread_metrics_max = self.unread_metrics_max.max(self.unread_metrics);
+        }
+    }
+
+    /// Returns false if a cutover rejects the batch.
+    fn append(
+        &self,
+        (side, cluster): (Side, &Cluster<'_>),
+        topic: Topic,
+        batch: &Batch,
+        timestamp_ms: i64,
+    ) -> Result<bool> {
+        match cluster.produce_at(batch, timestamp_ms, value_bytes(topic))? {
+            Produced::At(_) => Ok(true),
+            Produced::ReadOnly if side == TARN && self.may_be_cut_over => Ok(false),
+            rejected => Err(format!("{rejected:?}")),
+        }
     }
 
     /// Writes past the ledger. The producer is idempotent, so a retry adds no record.
-    fn send(&self, side: Side, topic: Topic, records: &[Record], timestamp_ms: i64) -> Result<i64> {
+    fn send(
+        &self,
+        side: Side,
+        topic: Topic,
+        records: &[Record],
+        timestamp_ms: i64,
+    ) -> Result<bool> {
         let producer = Producer {
             id: self
                 .world
@@ -368,7 +396,7 @@ impl<'a> Applications<'a> {
         let batch = batch_of(topic, producer, records);
         let goal = format!("accept a write to {}", topic.name());
         self.world.retry(side, &goal, |cluster| {
-            append(cluster, topic, &batch, timestamp_ms)
+            self.append((side, cluster), topic, &batch, timestamp_ms)
         })
     }
 
@@ -398,10 +426,16 @@ impl<'a> Applications<'a> {
             let producer = cluster.init_transactions(&PROCESSOR)?;
             let mut batch = batch_of(output, producer, &results);
             batch.transaction = Some(PROCESSOR);
-            append(cluster, output, &batch, timestamp_ms)?;
+            if !self.append((side, cluster), output, &batch, timestamp_ms)? {
+                // This aborts whatever the rejected write has begun.
+                return cluster.init_transactions(&PROCESSOR).map(|_| None);
+            }
             cluster.commit_in_transaction(&PROCESSOR, producer, &offset)?;
-            Ok(producer)
+            Ok(Some(producer))
         })?;
+        let Some(producer) = producer else {
+            return self.stop_after_rejection();
+        };
         world.retry(side, "commit a transaction", |cluster| {
             cluster.end_transaction(&PROCESSOR, producer, true)
         })?;
@@ -502,6 +536,17 @@ impl<'a> Applications<'a> {
         Ok(())
     }
 
+    /// Starts the applications of all inputs on Tarn, because Kafka has failed again.
+    pub(super) fn restart_on_tarn(&mut self) -> Result {
+        self.world.note("The applications run on Tarn again");
+        let results = self.world.read(TARN, Topic::Invoices, 0)?;
+        self.ledger.mirrored_results.extend(ids_of(&results));
+        self.producers.extend(INPUTS.map(|topic| (topic, TARN)));
+        self.has_returned = false;
+        self.may_be_cut_over = false;
+        Ok(())
+    }
+
     /// Writes to the excluded topic, which the cluster creates automatically.
     pub(super) fn write_log(&mut self, side: Side) -> Result {
         self.world
@@ -555,31 +600,7 @@ impl<'a> Applications<'a> {
         self.idle = None;
         if plan.forgotten == Some(Forgotten::OnTarn) {
             let record = self.next_record(None);
-            let offset = self.write(TARN, Topic::Orders, &[record])?;
-            self.late_order = Some((offset, record));
-        }
-        Ok(())
-    }
-
-    /// Sends the forgotten producer's order to Kafka if it is among these offsets on Tarn. No other
-    /// record is sent again, because only that producer has ignored the advice.
-    pub(super) fn resend_late_order(&mut self, exported: &[i64]) -> Result {
-        let late = self.late_order.take();
-        if let Some((_, record)) = late.filter(|(offset, _)| exported.contains(offset)) {
-            self.world.note("The late order is sent to Kafka");
-            self.send(KAFKA, Topic::Orders, &[record], now_ms())?;
-        }
-        Ok(())
-    }
-
-    /// The owner of the table writes the same value of each key to both clusters. Its producer
-    /// stops, because it would supersede those values again.
-    pub(super) fn rewrite_table(&mut self) -> Result {
-        self.stop_producer(Topic::Profiles);
-        let keys = 0..topics::keys(Topic::Profiles);
-        let records = Vec::from_iter(keys.map(|key| self.next_record(Some(key))));
-        for side in Side::BOTH {
-            self.write(side, Topic::Profiles, &records)?;
+            self.write(TARN, Topic::Orders, &[record])?;
         }
         Ok(())
     }

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::topics::INPUTS;
 use super::world::Site;
 use crate::in_use::Topic;
-use crate::in_use::outage::{Habits, Phase};
+use crate::in_use::outage::{Answers, Habits, Phase};
 use crate::incident::Shape;
-use crate::operator::CtrlC;
+use crate::operator::{CtrlC, Milestone};
 use crate::random::Random;
 
 /// Two clusters, and what happens to them and to the applications.
@@ -26,6 +26,8 @@ pub struct Plan {
     pub has_tenants: bool,
     /// Kafka is 70 ms away from Tarn and from the commands.
     pub is_distant: bool,
+    /// The mirror has an offset gap.
+    pub has_gap: bool,
     /// How the applications work from the failover on.
     pub pace: Pace,
     /// What each producer writes in a round.
@@ -57,6 +59,8 @@ pub struct Plan {
     /// Each interrupts one command of its phase, in this order. The requests for the plan of a
     /// failback do not count.
     pub ctrl_c: Vec<(Phase, CtrlC)>,
+    /// How the operator decides the choices of a failback.
+    pub answers: Answers,
     /// An option that the operator adds to every failback, against the advice.
     pub extra_option: Option<String>,
 }
@@ -86,7 +90,7 @@ pub enum Outage {
 pub enum Forgotten {
     /// It writes to Kafka after the failover, until the operator stops it.
     OnKafka(Topic),
-    /// It writes an order to Tarn after the failback.
+    /// It tries to write an order to Tarn when the others start on Kafka.
     OnTarn,
 }
 
@@ -112,6 +116,9 @@ pub enum Failure {
     TarnNode,
     /// The link between the clusters is broken when the command begins. The command is not killed.
     Link,
+    /// The command is killed. After so many rounds, all of Kafka fails, and the applications move
+    /// to Tarn again. Its phase is a part of a failback, and all applications must have moved.
+    Kafka(usize),
 }
 
 impl Plan {
@@ -124,6 +131,7 @@ impl Plan {
             has_acls: false,
             has_tenants: false,
             is_distant: false,
+            has_gap: false,
             pace: Pace::Steady,
             records_per_round: 1,
             unmirrored_rounds: 1,
@@ -139,12 +147,14 @@ impl Plan {
             week_after: None,
             second_failure: None,
             ctrl_c: Vec::new(),
+            answers: Answers::default(),
             extra_option: None,
         }
     }
 
-    /// Any four consecutive seeds have two real outages, a false alarm and a partial move. Four
-    /// seeds with a default mirror take turns with four that use `setup`.
+    /// Any four consecutive seeds have two real outages, a false alarm and a partial move. After
+    /// the second real one, Kafka fails again. Four seeds with a default mirror take turns with
+    /// four that use `setup`.
     pub fn generate(seed: u64) -> Self {
         let mut plan = Self::generate_outage(seed);
         plan.draw_habits(&mut Random(!seed.rotate_left(32)));
@@ -188,9 +198,11 @@ impl Plan {
             plan.forgotten = plan.draw_forgotten(&mut random);
         }
         if random.percent(25) {
-            plan.week_after = Some(plan.draw_phase(&mut random));
+            plan.week_after = Some(plan.draw_phase(&mut random).command());
         }
-        if random.percent(60) {
+        if seed % 4 == 2 {
+            plan.second_failure = Some(draw_outage(seed / 4, &mut random));
+        } else if random.percent(60) {
             plan.second_failure = Some(plan.draw_failure(&mut random));
         }
         plan
@@ -198,6 +210,8 @@ impl Plan {
 
     /// Draws how the applications and the operator behave on the way back.
     fn draw_habits(&mut self, random: &mut Random) {
+        self.answers = Answers::draw(random);
+        self.has_gap = !self.has_default_mirror && random.percent(40);
         self.is_distant = random.percent(50);
         self.pace = random.pick([Pace::Steady, Pace::SteadyWithMember, Pace::Slow]);
         self.has_excluded_topic = !self.moved.is_empty() && random.percent(20);
@@ -212,12 +226,12 @@ impl Plan {
         }
         for _ in 0..random.below(4) {
             let phase = match random.percent(50) {
-                true => Phase::Resume,
+                true => Phase::After(random.pick([Milestone::Cutover, Milestone::Move])),
                 false => self.draw_phase(random),
             };
             let requests = match phase {
                 Phase::Failback => 700,
-                Phase::Resume => 150,
+                Phase::After(_) => 60,
                 _ => 25,
             };
             self.ctrl_c.push((phase, CtrlC::draw(random, requests)));
@@ -236,6 +250,7 @@ impl Plan {
         }
         Habits {
             ctrl_c: self.ctrl_c.clone(),
+            answers: self.answers,
             // A failback can be killed, and then prints no plan.
             reads_every_plan: true,
             staying_topics,
@@ -279,7 +294,7 @@ impl Plan {
                 Phase::Salvage,
                 Phase::Failback,
                 Phase::Failback,
-                Phase::Resume,
+                Phase::After(Milestone::Cutover),
             ]);
         }
         phases[random.below(phases.len())]
@@ -290,10 +305,12 @@ impl Plan {
         let phase = self.draw_phase(random);
         let failure = match phase {
             Phase::Failover => random.pick([Command, TarnNode]),
+            Phase::After(_) => random.pick([Command, KafkaNode, TarnNode]),
             _ => random.pick([Command, KafkaNode, TarnNode, Link]),
         };
         let requests = match phase {
-            Phase::Failback | Phase::Resume => 300,
+            Phase::Failback => 300,
+            Phase::After(_) => 100,
             _ => 25,
         };
         SecondFailure {
@@ -301,5 +318,22 @@ impl Plan {
             failure,
             request: random.below(requests),
         }
+    }
+}
+
+/// Kafka fails during the copy, before the move of the groups, after writes that follow that move,
+/// while the topics are added, or after the truncation.
+fn draw_outage(turn: u64, random: &mut Random) -> SecondFailure {
+    let (milestone, request, rounds) = match turn % 5 {
+        0 => (Milestone::Move, 0, 1 + random.below(2)),
+        1 => (Milestone::Cutover, random.below(40), 0),
+        2 => (Milestone::Move, usize::MAX, random.below(2)),
+        3 => (Milestone::Copy, random.below(12), 0),
+        _ => (Milestone::Move, random.below(50), 0),
+    };
+    SecondFailure {
+        phase: Phase::After(milestone),
+        failure: Failure::Kafka(rounds),
+        request,
     }
 }

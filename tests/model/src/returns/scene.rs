@@ -1,19 +1,15 @@
 //! The simulated applications and clusters of an outage, as its operator sees them.
 
-use std::fs;
 use std::time::Duration;
-
-use serde_json::Value;
 
 use super::applications::Applications;
 use super::plan::{Failure, Plan, SecondFailure};
 use super::shell;
 use super::world::{KAFKA, TARN, World};
-use crate::cluster::text;
 use crate::in_use::outage::{self, Phase, Step};
-use crate::in_use::{Clusters, Outcome, Stop, Topic, Work};
+use crate::in_use::{Clusters, Ledger, Message, Outcome, Side, Stop, Topic, Work};
 use crate::operator::CtrlC;
-use crate::requests::{MIRROR, Result};
+use crate::requests::Result;
 
 const WEEK: Duration = Duration::from_hours(7 * 24);
 const LINK_OUTAGE: Duration = Duration::from_secs(15);
@@ -27,6 +23,8 @@ pub(super) struct Scene<'a> {
     world: &'a World<'a>,
     plan: &'a Plan,
     second_failure: Option<SecondFailure>,
+    /// The phase in which Kafka is about to fail again, and the rounds that precede that.
+    pub(super) due_outage: Option<(Phase, usize)>,
     week_after: Option<Phase>,
     /// When the clusters have recovered from the second failure.
     recovered_at: Duration,
@@ -39,28 +37,10 @@ impl<'a> Scene<'a> {
             applications,
             plan,
             second_failure: plan.second_failure,
+            due_outage: None,
             week_after: plan.week_after,
             recovered_at: Duration::ZERO,
         }
-    }
-
-    /// Exports the late records that the status reports, so that their producer sends them again.
-    pub(super) fn export_late_records(&mut self) -> Result {
-        let status = self.world.query(&format!("tarn mirror status {MIRROR}"))?;
-        if !status.report.to_string().contains("late-records") {
-            return Ok(());
-        }
-        let file = self.world.dir.join("late.jsonl");
-        let name = Topic::Orders.name();
-        let output = file.display();
-        let line = format!("tarn mirror truncated export {MIRROR} {name} --output {output}");
-        shell::run(self.world, &line)?;
-        let mut offsets = Vec::new();
-        for line in fs::read_to_string(file).map_err(text)?.lines() {
-            let record: Value = serde_json::from_str(line).map_err(text)?;
-            offsets.extend(record["offset"].as_i64());
-        }
-        self.applications.resend_late_order(&offsets)
     }
 }
 
@@ -92,13 +72,14 @@ impl outage::Scene for Scene<'_> {
     fn take(
         &mut self,
         &Step { phase, ref line }: &Step,
-        ctrl_c: Option<CtrlC>,
+        ctrl_c: Option<(Phase, CtrlC)>,
         watch: impl FnMut(&mut Self) -> Result,
     ) -> Result<Outcome> {
         let world = self.world;
-        let second = self.second_failure.take_if(|second| second.phase == phase);
+        let second = self.second_failure.filter(|it| it.phase.command() == phase);
+        let part = second.map(|it| it.phase).or(ctrl_c.map(|(part, _)| part));
         // Ctrl-C ends the commands at once that do not listen for it.
-        let mut stop = ctrl_c.map(|ctrl_c| match phase.has_plan() {
+        let mut stop = ctrl_c.map(|(_, ctrl_c)| match phase == Phase::Failback {
             true => Stop::CtrlC(ctrl_c),
             false => Stop::Kill(ctrl_c.requests + ctrl_c.new_apis),
         });
@@ -110,15 +91,22 @@ impl outage::Scene for Scene<'_> {
             Some(second) => stop = Some(Stop::Kill(second.request)),
             None => {}
         }
-        if phase.has_plan() {
+        if phase == Phase::Failback {
             self.applications.idle = None;
+            self.applications.may_be_cut_over = true;
         }
         self.applications.hasten_next_round();
+        let milestone = part.and_then(Phase::milestone);
+        world.host.count_from(milestone);
         let outcome = shell::run_beside(self, line, stop, watch)?;
-        if let Some(second) = second {
+        world.host.count_from(None);
+        // A rejected run, or one with nothing to copy, may not reach the milestone.
+        if let Some(second) = second.filter(|_| milestone.is_none() || outcome.requests > 0) {
+            self.second_failure = None;
             match second.failure {
                 Failure::KafkaNode => world.crash_node(KAFKA, second.request)?,
                 Failure::TarnNode => world.crash_node(TARN, second.request)?,
+                Failure::Kafka(rounds) => self.due_outage = Some((second.phase, rounds)),
                 Failure::Command | Failure::Link => {}
             }
             self.recovered_at = world.host.now() + RECOVERY_TIME;
@@ -132,7 +120,7 @@ impl outage::Scene for Scene<'_> {
 
     fn fails_during(&self, phase: Phase) -> bool {
         self.second_failure
-            .is_some_and(|second| second.phase == phase)
+            .is_some_and(|second| second.phase.command() == phase)
     }
 
     fn is_recovering(&self) -> bool {
@@ -167,13 +155,23 @@ impl outage::Scene for Scene<'_> {
         self.applications.return_to_kafka(self.plan)
     }
 
-    fn rewrite_table(&mut self) -> Result {
-        self.world.note("The table is written to both clusters");
-        self.applications.rewrite_table()
+    fn ledger(&mut self) -> &mut Ledger {
+        &mut self.applications.ledger
     }
 
-    fn delete_on_tarn(&mut self, topic: Topic) -> Result {
-        let name = topic.name();
+    fn messages(&self, side: Side, topic: Topic) -> Result<Vec<Message>> {
+        match side {
+            Side::Kafka => self.world.messages_on(KAFKA, topic),
+            Side::Tarn => self.world.messages_on(TARN, topic),
+        }
+    }
+
+    fn note_replay(&mut self, topic: Topic, records: usize) {
+        self.applications.count_unread(topic, records);
+        self.applications.ledger.replayed(topic, records);
+    }
+
+    fn delete_on_tarn(&mut self, name: &str) -> Result {
         self.world.note(&format!("{name} is deleted on Tarn"));
         self.world
             .retry(TARN, "delete a topic", |cluster| cluster.delete_topic(name))

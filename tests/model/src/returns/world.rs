@@ -193,6 +193,12 @@ impl<'a> World<'a> {
         })
     }
 
+    pub(super) fn messages_on(&self, side: Side, topic: Topic) -> Result<Vec<Message>> {
+        let log = self.read(side, topic, 0)?;
+        let records = Vec::from_iter(log.into_iter().map(|(_, record)| record));
+        Ok(messages_of(topic, &records, NO_TIMESTAMP))
+    }
+
     fn await_in_sync(&self, side: Side) -> Result {
         self.retry(side, "get all nodes in sync", Cluster::check_in_sync)
     }
@@ -305,8 +311,6 @@ impl Clusters for World<'_> {
         if self.definition(topic)?.is_none() {
             return Ok(Vec::new());
         }
-        let log = self.read(KAFKA, topic, 0)?;
-        let records = Vec::from_iter(log.into_iter().map(|(_, record)| record));
-        Ok(messages_of(topic, &records, NO_TIMESTAMP))
+        self.messages_on(KAFKA, topic)
     }
 }

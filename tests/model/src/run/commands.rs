@@ -169,8 +169,7 @@ impl Run<'_> {
 
     /// The failback to Apache Kafka rejects a Tarn cluster, and changes neither side.
     pub(super) fn fail_back_to_tarn(&mut self, side: Side) -> Result {
-        let command =
-            format!("failback {MIRROR} {TOPIC} --quiet-period 0s --resume-mirroring --yes");
+        let command = format!("failback {MIRROR} {TOPIC} --quiet-period 0s --yes");
         let attempt = |cluster: &Cluster<'_>| match cluster.subcommand(&command) {
             Err(error) if !error.contains("reverse mirror") => Err(error),
             result => Ok(result.ok()),

@@ -139,6 +139,46 @@ fn a_key_has_the_value_that_was_acknowledged_last() {
 }
 
 #[test]
+fn a_table_with_two_histories_has_the_one_that_was_chosen() {
+    let [mirrored, kafkas] = [1, 2].map(|number| entries(&[("a", number)]));
+    let [tarns, mixed] = [1, 2].map(|number| entries(&[("a", number), ("b", 3)]));
+    for (chosen, on_kafka, expected) in [
+        (None, &mixed, vec![Harm::TableMixed(TABLE)]),
+        (Some((Tarn, &tarns)), &tarns, Vec::new()),
+        (
+            Some((Tarn, &tarns)),
+            &mixed,
+            replaced("a", Some(1), Some(2)),
+        ),
+        (Some((Kafka, &kafkas)), &kafkas, Vec::new()),
+        (Some((Kafka, &kafkas)), &mixed, replaced("b", None, Some(3))),
+    ] {
+        let mut ledger = ledger_of(TABLE, entries(&[("a", 1), ("a", 2)]));
+        ledger.fork(TABLE, &mirrored);
+        ledger.wrote(Tarn, TABLE, entries(&[("b", 3)]));
+        if let Some((side, kept)) = chosen {
+            ledger.keep_table(TABLE, side, kept.clone()).unwrap();
+        }
+        ledger.join_forks();
+        let harms = judge(&ledger, on_kafka.clone(), &Value::Null);
+        assert_eq!(harms, expected, "{chosen:?}");
+    }
+}
+
+#[test]
+fn after_an_outage_a_group_may_skip_only_what_was_given_up() {
+    let row = json!({"group": "g", "topic": "orders", "repeats": 1, "skips": 2});
+    for (given_up, skips) in [("orders", 2), ("views", 0)] {
+        let mut bounds = bounds_of(&json!({"plan": {"groups": [row]}}));
+        bounds.allow_skips_only_in(&BTreeSet::from([given_up.to_owned()]));
+        assert_eq!(
+            [Repeats, Skips].map(|it| bounds.get(it, "g", LOG)),
+            [1, skips]
+        );
+    }
+}
+
+#[test]
 fn work_is_on_kafka_twice_only_as_far_as_the_plan_has_said() {
     let same_numbers = (messages(&[2, 1, 3]), messages(&[2, 1]));
     let same_keys = (

@@ -9,12 +9,11 @@ pub(super) fn says_stop_on_tarn(verdict: &Value) -> bool {
     text_of(&verdict["advice"]).contains("Stop the applications on Tarn")
 }
 
-/// Whether the next step of a verdict is to start the applications on Kafka. Where tables differ,
-/// that keeps Kafka's values.
+/// Whether a verdict says that the groups are on Kafka, so that their applications may start.
 pub(super) fn says_start_on_kafka(verdict: &Value) -> bool {
     match text_of(&verdict["diagnosis"]) {
-        "tablesDiffer" | "rebuilt" => true,
-        "failedBack" => text_of(&verdict["action"]["command"]).contains("--resume-mirroring"),
+        "rebuilt" => true,
+        "failingBack" => text_of(&verdict["advice"]).contains("Start the applications"),
         _ => false,
     }
 }
@@ -33,15 +32,19 @@ pub fn shows_writes_on_kafka(verdict: &Value) -> bool {
     rows_of(&verdict["usage"]).any(|row| row["writtenOnKafka"].as_u64() > Some(0))
 }
 
-/// Whether a verdict leaves it to the operator to release new topics whose copy was rejected.
-pub(super) fn offers_release(verdict: &Value) -> bool {
-    verdict["diagnosis"] == "newTopics" && verdict["action"].is_null()
+/// The failback that a verdict only offers, because one of its options replaces data on Kafka.
+pub(super) fn offered_failback(verdict: &Value) -> Option<&str> {
+    let advice = text_of(&verdict["advice"]);
+    let is_offer = verdict["diagnosis"] == "failingBack" && verdict["action"].is_null();
+    let start = advice.rfind("tarn mirror failback ").filter(|_| is_offer)?;
+    advice[start..].lines().next()
 }
 
-/// Whether nothing remains but to mirror this topic, which a failback has created on Kafka.
-pub(super) fn says_mirror_anew(verdict: &Value, topic: &str) -> bool {
-    let is_named = text_of(&verdict["advice"]).contains(topic);
-    verdict["diagnosis"] == "rebuilt" && is_named && verdict["usage"].is_null()
+/// The topics that a failback has created on Kafka, if nothing remains but to mirror them.
+pub(super) fn topics_to_mirror_anew(verdict: &Value) -> Option<&str> {
+    let (_, rest) = text_of(&verdict["advice"]).split_once("tarn topic delete ")?;
+    let (topics, _) = rest.split_once(';')?;
+    (verdict["diagnosis"] == "rebuilt").then_some(topics)
 }
 
 /// The topics that have failed over according to a verdict.
