@@ -121,8 +121,9 @@ fn a_migration_has_no_problem_and_keeps_its_fences() {
     machine.follow(first_team);
     machine.output_of("echo paid | kafka-console-producer.sh $SHOP_ON_TARN --topic payments");
     let check = machine.output_of("tarn mirror check prod");
-    assert!(check.contains("Keep the fence"), "{check}");
-    assert!(!check.contains("unfence"), "{check}");
+    let (_, fences) = check.split_once("\nWARN fences").expect(&check);
+    assert!(fences.contains("Keep the fence"), "{check}");
+    assert!(!fences.contains("unfence"), "{check}");
     let status = machine.output_of("tarn mirror status prod");
     for words in [
         "is up to date with its source. 1 topic has moved to this cluster",
