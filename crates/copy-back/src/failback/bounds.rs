@@ -193,11 +193,10 @@ impl Log<'_> {
         let only = self.state.kafka_only;
         let has_read_new = reader.on_tarn > Some(self.first_new) && !reader.has_moved;
         let is_running = reader.tarn_use == TarnUse::Running && reader.on_tarn.is_some();
-        reader.is_translated
-            && (has_read_new || is_running)
-            && self
-                .spanning
-                .passes(only, reader.on_kafka, self.state.lost().to)
+        let lost_to = self.state.lost().to;
+        let passes = self.spanning.passes(only, reader.on_kafka, lost_to)
+            || self.uncounted.unread(reader.on_kafka) > 0;
+        reader.is_translated && (has_read_new || is_running) && passes
     }
 
     /// The records that only Kafka has, and that the group has read or will read.

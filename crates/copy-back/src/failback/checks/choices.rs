@@ -21,12 +21,18 @@ use crate::failback::report::rows::StateItem;
 use crate::failback::run::partition::Partition;
 use crate::failback::survey::dating;
 use crate::failback::survey::readers::Readers;
+use crate::failback::uncounted::Uncounted;
 
 /// The most topics whose replay an error has. The next error has the others.
 const REPLAYS_MAX: usize = 10;
 
 fn option(effect: &str, option: StoredOption) -> Answer {
     Answer::option(effect, option.flag())
+}
+
+/// Whether only Kafka may have committed some mirrored records. No salvage can find them.
+fn is_undecided(partition: &Partition) -> bool {
+    Uncounted::of(partition).first_skippable().is_some()
 }
 
 /// Fails with all open choices. Notes the topics whose replay is complete.
@@ -100,7 +106,9 @@ impl Check<'_> {
     /// The choice about a table also decides about its lost records.
     async fn lost_records(&self) -> Result<Option<OpenChoice>> {
         let Check { context, copy } = *self;
-        let has_lost = |it: &Partition| !it.rules.is_table && it.state.lost().records > 0;
+        let has_lost = |it: &Partition| {
+            !it.rules.is_table && (it.state.lost().records > 0 || is_undecided(it))
+        };
         let mut topics = self.topics_where(has_lost).await;
         topics.retain(|topic| !context.options.skip_lost.contains(topic));
         topics.retain(|topic| !copy.replayed.lock().contains(topic));
@@ -151,7 +159,8 @@ impl Check<'_> {
         let lacks_files = |partition: &Partition| {
             let end = ends.get(&(partition.key.0.as_str(), partition.key.1));
             let lost = partition.state.lost();
-            lost.records > 0 && end.is_none_or(|end| *end < lost.to.get())
+            let is_incomplete = lost.records > 0 && end.is_none_or(|end| *end < lost.to.get());
+            is_incomplete || is_undecided(partition)
         };
         let mut unsalvaged = self.topics_where(lacks_files).await;
         let has_files = |topic: &String| list.truncations.iter().any(|it| it.topic == *topic);
