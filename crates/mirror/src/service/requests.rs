@@ -398,13 +398,13 @@ fn july_start(r: m::StartMirrorTopicsRequest) -> MirrorRequest {
 }
 
 macro_rules! april_change {
-    ($name:ident, $message:ident, $change:expr $(, $gap:ident, $is_plain:ident, $ends_copy:ident)?) => {
+    ($name:ident, $message:ident, $change:expr $(, $gap:ident, $is_plain:ident, $ends:ident)?) => {
         fn $name(r: m::$message) -> MirrorRequest {
             MirrorRequest::Change(ChangeTopics {
                 $(
                     $gap: Some(r.$gap).filter(|gap| *gap != -1),
-                    $is_plain: r.$is_plain || r.$ends_copy,
-                    origin: if r.$ends_copy { Move::Automatic } else { Move::Failover },
+                    $is_plain: r.$is_plain || r.$ends,
+                    origin: if r.$ends { Move::Automatic } else { Move::Failover },
                 )?
                 topics: r
                     .topics
