@@ -83,8 +83,8 @@ fn an_archived_table_needs_room_for_its_last_values_before_the_first_change() {
             run add m t
             settle
             A delete-records 30
-            A write-padded t {newer_bytes}
             await deletion
+            A write-padded t {newer_bytes}
             print-json undo m t --since 5m --yes
             A expect-compaction resumed
             A expect-distinct t {}
