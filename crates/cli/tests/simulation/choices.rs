@@ -56,7 +56,7 @@ fn a_return_cannot_end_before_the_lost_records_are_replayed() {
         run salvage m t
         print failback m --all --yes
         A expect-ids t 1 2 3
-        B consumer commit g t 3
+        B consumer commit g t 2
         run {REPLAY}
         run failback m --all --yes
         A expect-ids t 1 2 3 4 2 3
@@ -106,15 +106,14 @@ fn a_replay_delivers_each_record_once_and_none_of_an_earlier_outage() {
     judge_script(&script, |_| {});
 }
 
-/// Each batch of the replay has room for one record.
+/// The two salvages leave two files, and each file has its own Produce request.
 #[test]
 fn a_killed_replay_is_no_answer_until_it_is_finished() {
     let script = format!(
         "{LOST_ORDERS}
-        A write-padded t 600
-        A write-padded t 600
-        A limit-batch t 1000
-        B limit-batch t 1000
+        run salvage m t
+        A write t 0
+        A write t 0
         settle
         run salvage m t
         kill-at-produce 0 {REPLAY}

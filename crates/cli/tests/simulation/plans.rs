@@ -82,7 +82,7 @@ fn check_failback([idle, moved, run]: [&Printed; 3]) {
         "Group g in t: can skip up to 2 records.",
         "Not checked: further duplicates from groups whose synced offsets lagged",
         "--keep-offsets prevents that, but only from the first run on",
-        "Then truncate on Tarn up to 1 record in t.",
+        "Then truncate on Tarn: up to 1 record of t.",
         "no standby",
         "To give up: press Ctrl-C, and run tarn mirror failback m t --release",
     ];

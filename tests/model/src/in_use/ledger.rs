@@ -126,6 +126,8 @@ pub struct Ledger {
     pub(crate) mirrored_results: BTreeSet<u64>,
     /// While the link is broken, how many writes each topic had before.
     mirrored_counts: BTreeMap<Topic, usize>,
+    /// How many records the operator has chosen to replay. Kafka has each of them twice.
+    pub(super) replays: BTreeMap<Topic, u64>,
     forks: BTreeMap<Topic, Fork>,
     /// The topics whose writes to Tarn the operator has given up, including the later ones.
     left_on_tarn: BTreeSet<Topic>,
@@ -162,6 +164,7 @@ impl Ledger {
 
     /// Notes a replay of so many records. They take room in a topic with a size limit.
     pub fn replayed(&mut self, topic: Topic, records: usize) {
+        *self.replays.entry(topic).or_default() += records as u64;
         let last = self.messages(topic).next_back().cloned();
         let copies = Vec::from_iter(last.into_iter().cycle().take(records));
         self.add(Side::Tarn, topic, copies, Some(Fate::Discarded));

@@ -294,7 +294,11 @@ impl Oracle<'_> {
         topic: Topic,
         numbers: Vec<u64>,
     ) -> Option<Harm> {
-        let bound = self.bounds.get(measure, reader, topic);
+        let mut bound = self.bounds.get(measure, reader, topic);
+        if measure == Measure::Repeats {
+            // No plan knows a reader without a group, which gets both copies of a replayed record.
+            bound = bound.max(self.ledger.replays.get(&topic).copied().unwrap_or(0));
+        }
         let is_beyond = numbers.len() as u64 > bound;
         is_beyond.then_some(Harm::BeyondBound {
             measure,

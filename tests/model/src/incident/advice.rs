@@ -526,7 +526,8 @@ impl World<'_> {
         let line = self.advised("failedOver")?;
         Claim::Advice.require(line == format!("failback {MIRROR} --all --yes"), &line)?;
         self.expect_choices(&line, &["offsets", "newTopics"])?;
-        self.expect_exit(&format!("{line} --keep-offsets --copy-new-topics"), 0)?;
+        let named = line.replace("--all", &format!("{ORDERS} dlq"));
+        self.expect_exit(&format!("{named} --keep-offsets --copy-new-topics"), 0)?;
         self.mirror_anew("dlq")?;
 
         // The operator names only the mirrored topics, and then gives up one of the new ones.

@@ -12,6 +12,8 @@ use crate::in_use::topics::Topic;
 use crate::random::Random;
 use crate::requests::Result;
 
+/// The exit code of a salvage that cannot save all records.
+const INCOMPLETE: i32 = 3;
 /// The topics that groups read, and that applications compute. They are never replayed.
 const COMPUTED: [Topic; 2] = [Topic::Repartition, Topic::ClicksByKey];
 
@@ -119,8 +121,8 @@ fn replay(scene: &mut impl Scene, choice: &Value) -> Result<bool> {
                 scene.note_replay(topic, records as usize);
                 has_replayed = true;
             }
-            // A replay can exceed the size limit of the metrics.
-            (0, None) | (_, Some(Topic::Metrics)) => {}
+            // The logs may no longer show all lost records, and a replay can exceed a size limit.
+            (0 | INCOMPLETE, None) | (_, Some(Topic::Metrics)) => {}
             _ if scene.is_recovering() => {}
             _ => return Err(format!("`{line}` has failed: {}", outcome.error())),
         }
