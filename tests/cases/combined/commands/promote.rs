@@ -236,7 +236,8 @@ fn a_fence_is_shown_lifted_by_an_add_and_named_by_a_delete() {
     };
     promote(&tarn, "t", 0, &["1 of 1 topic fenced"]);
     await_produce_error(DENIED);
-    run(&tarn, "--describe", 0, &["tarn mirror unfence m t"]);
+    let described = run(&tarn, "--describe", 0, &["has fenced writes at the source"]);
+    assert!(!described.contains("unfence"), "{described}");
     tarn.add_topics("m", "t");
     await_produce_error(0);
     await_output(&tarn, "--describe", |text| !text.contains("fence"));
