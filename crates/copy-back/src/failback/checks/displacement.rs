@@ -151,7 +151,9 @@ impl Logs<'_> {
             let is_unread = self.on_tarn.contains(&offset);
             is_unread.then_some(Place::InCopy(offset))
         };
-        let copy_start = self.state.copy.map(|(first, _)| first);
+        // After a reverted cutover, the copy has no end, and the group is moved again.
+        let ended_copy = self.state.copy.filter(|_| self.state.returned_at.is_some());
+        let copy_start = ended_copy.map(|(first, _)| first);
         let has_moved = copy_start.is_some() && reader.on_kafka > copy_start;
         if let Some(offset) = reader.on_tarn
             && offset > self.first_new
@@ -624,6 +626,7 @@ mod tests {
             if has_copy {
                 state.copy = Some((at(110), at(120)));
                 state.kafka_next = at(120);
+                state.returned_at = Some(at(120));
             }
             let reader = Reader {
                 on_tarn,
