@@ -174,6 +174,7 @@ impl Context<'_> {
     /// The report, with the current state of the partitions and the tables.
     async fn report_with(&self, copy: &Transfer) -> FailbackReport {
         let mut report = self.report.clone();
+        report.replayed.clone_from(&copy.replayed.lock());
         let mut rows = copy.lanes.map(|it| PartitionFailback::of(it)).await;
         let absent = copy.absent.iter();
         rows.extend(absent.map(|it| (it.key.clone(), PartitionFailback::of(it))));

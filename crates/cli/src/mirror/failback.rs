@@ -23,8 +23,8 @@ Kafka can list a crashed consumer for minutes. Remove these members only if they
 Remove them from their groups on Kafka, instead of waiting?";
 
 const ARE_STOPPED: &str = "\
-The copy has caught up, and Tarn is quiet. At the cutover, Tarn stops accepting writes.
-Are all applications on Tarn stopped, also idle producers and consumers that use assign()?";
+Tarn rejects writes next. Are all applications stopped, also idle producers and those that use \
+assign()?";
 
 const NOT_STOPPED: &str = "\
 There was no cutover, so Tarn still accepts writes. Stop the applications, and run the command again";

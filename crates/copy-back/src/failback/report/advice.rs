@@ -55,7 +55,10 @@ impl FailbackReport {
         let mut notes = Vec::new();
         let may_skip = plan.groups.iter().any(|row| row.skips_as_it_is() > 0);
         let copies = plan.appends.iter().any(|append| append.records > 0);
-        if (may_skip || copies) && self.kafka_only_records() > 0 {
+        let replayed = self.partitions.iter();
+        let replayed = replayed.filter(|row| self.replayed.contains(&row.topic));
+        let replayed: i64 = replayed.map(|row| row.kafka_only_records).sum();
+        if (may_skip || copies) && self.kafka_only_records() > replayed {
             notes.push(LOST_INPUT.to_owned());
         }
         if let Some(limit) = &self.batch_limit {
@@ -172,7 +175,7 @@ impl FailbackReport {
 
     /// What the operator must know about the result.
     pub fn warnings(&self) -> Vec<String> {
-        let warning = |applies: fn(&GroupTranslation) -> bool, text: &str| {
+        let warning = |applies: &dyn Fn(&GroupTranslation) -> bool, text: &str| {
             let rows = self.groups.iter().filter(|it| applies(it));
             let names = Vec::from_iter(BTreeSet::from_iter(rows.map(|it| it.group.as_str())));
             (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
@@ -181,7 +184,7 @@ impl FailbackReport {
         let duplicates = self.sum(|it| it.duplicate_records);
         let is_reconciled = self.sum(|it| it.reconciled_keys) > 0;
         let ahead = warning(
-            |it| it.kafka_offset > it.translated_offset,
+            &|it| it.kafka_offset > it.translated_offset,
             "these groups had read further on Kafka than on Tarn, and the reconciled tables lack \
              the effect of those records",
         );
@@ -195,15 +198,15 @@ impl FailbackReport {
             (expired > 0)
                 .then(|| format!("Tarn deleted {} before the copy", count(expired, "offset"))),
             warning(
-                |it| it.passes_kafka_only,
+                &|it| it.passes_kafka_only && !self.replayed.contains(&it.topic),
                 "these groups continue after records that only Kafka has, without having read them",
             ),
             warning(
-                |it| !it.exact && it.skipped_records == 0,
+                &|it| !it.exact && it.skipped_records == 0,
                 "these groups may receive some records again",
             ),
             warning(
-                |it| it.outcome == GroupOutcome::ShareGroup,
+                &|it| it.outcome == GroupOutcome::ShareGroup,
                 "set the start offsets of these share groups with tarn group reset",
             ),
         ];

@@ -1,5 +1,7 @@
 //! What a failback has done, or has found before it starts.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_mirror_model::words::subject;
@@ -49,6 +51,9 @@ pub struct FailbackReport {
     pub active_on_kafka: Vec<String>,
     /// The groups that the plan expects to skip records that only Kafka has.
     pub skipping_groups: Vec<String>,
+    /// The topics whose lost records a group would skip, and that Tarn has as a replay.
+    #[serde(skip)]
+    pub(crate) replayed: BTreeSet<String>,
     /// The warning for the topics that are created with fewer replicas, or without their tiering.
     #[serde(skip)]
     pub weaker_topics: Option<String>,
