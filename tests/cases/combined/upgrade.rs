@@ -8,6 +8,7 @@ mod failback;
 mod features;
 pub(crate) mod fixtures;
 mod journal;
+mod late_records;
 mod mixed_bucket;
 mod nodes;
 mod quorum_recovery;
@@ -33,7 +34,9 @@ use tarn_tests::tarn::{Tarn, program, run_under};
 use tarn_tests::wait;
 
 const FORMAT: &str = "tarn.format.version";
-const LATEST_FORMAT: i16 = 7;
+/// A node raises the level of older data to this one by itself.
+const OLDEST_FORMAT: i16 = 7;
+const LATEST_FORMAT: i16 = 8;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -80,6 +83,17 @@ fn format_level(node: &Tarn) -> i16 {
         .find(|line| line.contains(FORMAT))
         .unwrap();
     line.rsplit(' ').next().unwrap().parse().unwrap()
+}
+
+/// Raises the format level, as the last step of an upgrade does.
+fn finalize(node: &Tarn) {
+    succeeds(features(node, "upgrade"));
+    wait::until(SETTLE_LIMIT, "the level has risen", || {
+        let level = format_level(node);
+        (level == LATEST_FORMAT)
+            .then_some(())
+            .ok_or(level.to_string())
+    });
 }
 
 /// Sets or deletes a config for all brokers, and returns the error code.

@@ -19,7 +19,7 @@ use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, fill, keep_history, open, start_former, unpack,
 };
 use super::subcommands::{Tool, ask_for_plain_failovers};
-use super::{LATEST_FORMAT, format_level, former_program};
+use super::{OLDEST_FORMAT, format_level, former_program};
 use crate::archive::{await_uploaded, next_point, time_text};
 use crate::fixture::three_transactions;
 use crate::offset_gap::idle::{QUICK_RETENTION, assert_continues, expire};
@@ -154,7 +154,7 @@ fn use_standby(release: &str) {
     tool(&node, &recorded).json("delete gaps --yes");
     node.kill();
     node.restart();
-    assert_eq!(format_level(&node), LATEST_FORMAT);
+    assert_eq!(format_level(&node), OLDEST_FORMAT);
     assert_eq!(content(&cluster, ""), recorded["content"]);
     expire(&cluster, "gap-idle");
     cluster.produce_many("gap-idle", 1, 1, 8, json!({}));

@@ -20,11 +20,11 @@ use tarn_tests::wait;
 
 use super::failback::{
     self, KAFKA_SETTINGS, TARN_SETTINGS, content_from, failback, finish_and_resume, parse_records,
-    read, tool,
+    read, skipping_failback, tool, with_choices,
 };
 use super::fixtures::{self, FIFTH, SEVENTH, SIXTH, fill, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{former_program, run, succeeds};
+use super::{finalize, former_program, run, succeeds};
 use crate::archive::undo::{await_config, numbered, set, table, values, write};
 use crate::archive::{delete_records, time_text};
 use crate::fixture::{leave_open, three_transactions};
@@ -82,7 +82,7 @@ fn reject_replacing(tool: &Tool<'_>, kafka: &Kafka) {
         if is_released {
             tool.json(&format!("failback {topic} --all --release --yes"));
         }
-        for options in ["", " --dry-run", " --resume-mirroring"] {
+        for options in ["", " --dry-run"] {
             let output = tool.run(&(failback(topic) + options));
             assert_eq!(output.code, 1, "{output:?}");
             for words in ["replace the log of replacing-0", "0.5.0", "--release"] {
@@ -120,10 +120,10 @@ fn after_gap(port: u16) -> Value {
     records.iter().map(pair).collect()
 }
 
-/// The command has no option, so only the stored choice can keep the offsets.
+/// The command has no `--keep-offsets`, so only the stored choice can keep the offsets.
 fn finish_keeping(tool: &Tool<'_>, kafka: &Kafka, recorded: &Value) {
     let topic = "keeping";
-    let report = tool.json(&failback(topic));
+    let report = tool.json(&skipping_failback(topic));
     assert_eq!(report["verified"], true);
     assert_eq!(report["partitions"][0]["offsets"]["equal"], true);
     assert_eq!(after_gap(kafka.port()), recorded["afterGap"]);
@@ -182,7 +182,8 @@ fn failbacks_and_undos_that_the_seventh_release_began_end_with_the_right_records
 
 /// The recorded queries, without what this release no longer has.
 fn surviving_queries(recorded: &Value) -> Value {
-    let mut queries = recorded["queries"].as_array().unwrap().clone();
+    let queries = with_choices(&recorded["queries"]);
+    let mut queries = queries.as_array().unwrap().clone();
     for rejected in ["failback replacing", "undo undone table"] {
         queries.retain(|query| !query["command"].to_string().contains(rejected));
     }
@@ -206,6 +207,7 @@ fn finish(release: &str, large_bytes: usize) {
     // The stored address may belong to another process by now.
     let allowed = [("mirror.source.allowed.addresses", address.as_str())];
     let mut node = open(release, "copies-tarn", &[&SETTINGS[..], &allowed].concat());
+    finalize(&node);
     let tool = tool(&node, &kafka);
     for mirror in MIRRORS {
         tool.json(&format!(

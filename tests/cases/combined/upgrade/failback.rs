@@ -19,8 +19,9 @@ use tarn_tests::wait;
 
 use super::fixtures::{self, FOURTH, THIRD, keep_history, open, start_former};
 use super::subcommands::Tool;
-use super::{LATEST_FORMAT, format_level, former_program};
+use super::{LATEST_FORMAT, finalize, format_level, former_program};
 use crate::fixture::{leave_open, three_transactions};
+use crate::kafka_failback::stages::{assert_rejects_writes, kill_after_cutover};
 use crate::quotas::connect;
 use crate::security::acls::call_until;
 
@@ -70,6 +71,37 @@ pub(super) fn failback(mirror: &str) -> String {
     format!("failback {mirror} --all --quiet-period 0s --yes")
 }
 
+/// The choices that this release needs. The group of each mirror has read on Tarn, and the recorded
+/// Kafka had a higher `message.max.bytes`, which the failover has set on Tarn's topics.
+fn choices(mirror: &str) -> String {
+    format!(" --skip-lost {mirror} --copy-configs=false")
+}
+
+pub(super) fn skipping_failback(mirror: &str) -> String {
+    failback(mirror) + &choices(mirror)
+}
+
+/// The recorded queries, each failback with those choices. A failback now always resumes mirroring,
+/// and has no late records.
+pub(super) fn with_choices(queries: &Value) -> Value {
+    let mut queries = queries.clone();
+    for query in queries.as_array_mut().unwrap() {
+        let command = query["command"].as_str().unwrap();
+        let Some(arguments) = command.strip_prefix("failback ") else {
+            continue;
+        };
+        let choice = choices(arguments.split(' ').next().unwrap());
+        query["command"] = (command.replace(" --resume-mirroring", "") + &choice).into();
+        if let Some(Value::String(line)) = query.pointer_mut("/stdout/plan/command") {
+            *line = line.replace(" --json", &format!("{choice} --json"));
+        }
+        if let Some(Value::Object(resumption)) = query.pointer_mut("/stdout/resumption") {
+            resumption.retain(|name, _| !name.starts_with("late"));
+        }
+    }
+    queries
+}
+
 pub(super) fn tool<'a>(node: &'a Tarn, kafka: &Kafka) -> Tool<'a> {
     Tool {
         program: program(),
@@ -79,7 +111,7 @@ pub(super) fn tool<'a>(node: &'a Tarn, kafka: &Kafka) -> Tool<'a> {
 }
 
 /// Kafka has every record exactly once, and the group continues at its first unread record.
-fn assert_copied(kafka: &Kafka, mirror: &str, recorded: &Value) {
+pub(super) fn assert_copied(kafka: &Kafka, mirror: &str, recorded: &Value) {
     for partition in 0..PARTITIONS {
         let expected = &recorded[mirror]["partitions"][partition as usize];
         let records = read(kafka.port(), mirror, partition, false);
@@ -93,7 +125,7 @@ fn assert_copied(kafka: &Kafka, mirror: &str, recorded: &Value) {
 }
 
 pub(super) fn finish_and_resume(node: &Tarn, kafka: &Kafka, mirror: &str, recorded: &Value) {
-    let report = tool(node, kafka).json(&format!("{} --resume-mirroring", failback(mirror)));
+    let report = tool(node, kafka).json(&skipping_failback(mirror));
     assert_eq!([&report["verified"], &report["resumed"]], [true, true]);
     assert_copied(kafka, mirror, recorded);
     let source = kafka.cluster();
@@ -123,16 +155,16 @@ fn finish_failbacks(release: &str) {
     // The stored address may belong to another process by now.
     let allowed = ("mirror.source.allowed.addresses", address.as_str());
     let mut node = open(release, "failback-tarn", &[TARN_SETTINGS, allowed]);
+    finalize(&node);
     for mirror in MIRRORS {
         let tool = tool(&node, &kafka);
         tool.json(&format!(
             "config {mirror} --set bootstrap.servers={address}"
         ));
-        tool.await_queries(&recorded[mirror]["queries"]);
+        tool.await_queries(&with_choices(&recorded[mirror]["queries"]));
     }
     finish_and_resume(&node, &kafka, "before", &recorded);
-    let report = tool(&node, &kafka).json(&failback("across"));
-    assert_eq!([&report["verified"], &report["resumed"]], [true, false]);
+    kill_after_cutover(&node, &skipping_failback("across"));
     assert_copied(&kafka, "across", &recorded);
     let stored = checkpoints(&node, "across");
     assert_eq!(stored[2]["start"], MIRRORED_RECORDS);
@@ -143,9 +175,9 @@ fn finish_failbacks(release: &str) {
     node.kill();
     node.restart();
     assert_eq!(format_level(&node), LATEST_FORMAT);
-    tool(&node, &kafka).await_queries(&recorded["after"]["queries"]);
-    tool(&node, &kafka).json(&failback("across"));
-    let plan = tool(&node, &kafka).json(&(failback("after") + " --dry-run"));
+    tool(&node, &kafka).await_queries(&with_choices(&recorded["after"]["queries"]));
+    assert_rejects_writes(&node.cluster(), "across");
+    let plan = tool(&node, &kafka).json(&(skipping_failback("after") + " --dry-run"));
     let lost = &plan["partitions"][0]["kafkaOnlyRecords"];
     let saved = tool(&node, &kafka).json(salvage);
     assert_eq!([&planned["records"], &saved["newRecords"]], [lost; 2]);

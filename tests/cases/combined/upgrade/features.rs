@@ -14,7 +14,7 @@ use tarn_tests::tarn::{Tarn, write_config};
 use tarn_tests::wait;
 
 use super::fixtures::{ARCHIVED_SETTINGS, SECOND, unpack};
-use super::{FORMAT, LATEST_FORMAT, call, features, format_level, succeeds, text};
+use super::{FORMAT, LATEST_FORMAT, OLDEST_FORMAT, call, features, format_level, succeeds, text};
 
 const OLD_BROKER: i32 = 7;
 
@@ -105,24 +105,31 @@ fn a_running_broker_of_an_older_release_delays_the_start_and_cannot_register_aft
 
     call_controller(&node, 0, &heartbeat.with_want_fence(true));
     node.await_ready();
-    assert_eq!(format_level(&node), LATEST_FORMAT);
+    assert_eq!(format_level(&node), OLDEST_FORMAT);
     let described = succeeds(features(&node, "describe"));
     for name in ["transaction", "group", "share", "streams"] {
         let name = format!("{name}.version");
         let line = described.lines().find(|line| line.contains(&name));
         assert!(line.unwrap().ends_with(" 0"), "{described}");
     }
-    succeeds(features(&node, "upgrade --dry-run"));
-    succeeds(features(&node, "upgrade"));
+    finalize_once_every_broker_is_upgraded(&node, old);
+    node.check_healthy();
+}
+
+fn finalize_once_every_broker_is_upgraded(node: &Tarn, metadata: (&str, i16, i16)) {
+    let registers = |newest| register(node, &[metadata, (FORMAT, 0, newest)]).error_code;
+    assert_eq!([0, OLDEST_FORMAT - 1].map(registers), [35; 2]);
+    assert_eq!(registers(OLDEST_FORMAT), 0);
+    super::fails(&features(node, "upgrade"), "broker 7 does not support");
+    assert_eq!(registers(LATEST_FORMAT), 0);
+    succeeds(features(node, "upgrade --dry-run"));
+    assert_eq!(format_level(node), OLDEST_FORMAT);
+    super::finalize(node);
     super::fails(
-        &features(&node, "upgrade --feature tarn.format.version=6"),
+        &features(node, "upgrade --feature tarn.format.version=6"),
         "cannot have level 6",
     );
-    for (newest, error_code) in [(0, 35), (LATEST_FORMAT - 1, 35), (LATEST_FORMAT, 0)] {
-        let response = register(&node, &[old, (FORMAT, 0, newest)]);
-        assert_eq!(response.error_code, error_code, "{newest}");
-    }
-    node.check_healthy();
+    assert_eq!(registers(OLDEST_FORMAT), 35);
 }
 
 #[test]

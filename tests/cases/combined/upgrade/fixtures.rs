@@ -3,8 +3,8 @@
 //! Each release has a source, a destination that mirrors it, and `recorded.json` with what that
 //! release returned. [`record`] writes all three. From the third release on, the modules
 //! `standby` and `failback` add their own, and from the fourth on, `bucket` does. From the fifth
-//! on, `copies` takes the place of `failback`, and the seventh adds `unfinished`. The module
-//! `nodes` has three nodes of the second and of the sixth release.
+//! on, `copies` takes the place of `failback`, and the seventh adds `unfinished` and
+//! `late_records`. The module `nodes` has three nodes of the second and of the sixth release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::wait;
 
 use super::{
-    LATEST_FORMAT, add_scram_user, alter_brokers, call, format_level, former_has_format_3,
+    OLDEST_FORMAT, add_scram_user, alter_brokers, call, format_level, former_has_format_3,
     former_program, install, run, succeeds, text,
 };
 
@@ -295,7 +295,7 @@ fn upgrade(release: &str) -> Tarn {
 
     pair.destination.kill();
     pair.destination.restart();
-    assert_eq!(format_level(&pair.destination), LATEST_FORMAT);
+    assert_eq!(format_level(&pair.destination), OLDEST_FORMAT);
     pair.await_recorded(&recorded);
     for change in recorded["changes"].as_array().unwrap() {
         covers(&pair.output(change["command"].as_str().unwrap()), change).unwrap();

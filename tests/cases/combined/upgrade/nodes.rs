@@ -14,7 +14,7 @@ use tarn_tests::tarn::{Tarn, program, write_config};
 use tarn_tests::{segments, wait};
 
 use super::fixtures::{self, ARCHIVED_SETTINGS, SECOND, SIXTH, open, start_former, unpack};
-use super::{LATEST_FORMAT, await_log, format_level, former_program, install, run, succeeds};
+use super::{OLDEST_FORMAT, await_log, format_level, former_program, install, run, succeeds};
 
 const NODES: usize = 3;
 const PARTITIONS: i32 = 3;
@@ -141,7 +141,7 @@ fn upgrade(release: &str) {
     nodes[0].kill();
     nodes[0].launch_again();
     nodes.iter_mut().for_each(Tarn::await_ready);
-    assert_eq!(format_level(&nodes[0]), LATEST_FORMAT);
+    assert_eq!(format_level(&nodes[0]), OLDEST_FORMAT);
     nodes.push(launch(&places[2]));
     await_in_sync(&mut nodes, &[MOVED]);
     let moved = format!("bootstrap.servers={address}");
@@ -181,7 +181,7 @@ fn one_of_these_nodes_recovers_the_quorum_before_its_first_start() {
         succeeds(run(program(), scratch.path(), recover));
         let mut node = Tarn::launch_in(scratch, &places[0]);
         node.await_ready();
-        assert_eq!(format_level(&node), LATEST_FORMAT);
+        assert_eq!(format_level(&node), OLDEST_FORMAT);
         let cluster = node.cluster();
         assert_eq!(topics(&cluster), fixtures::read_json(release, "nodes"));
         await_offsets(&cluster);

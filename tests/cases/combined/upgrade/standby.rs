@@ -14,7 +14,7 @@ use super::fixtures::{
     self, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, fill, keep_history, open, start_former,
 };
 use super::subcommands::{Tool, ask_for_plain_failovers};
-use super::{LATEST_FORMAT, format_level, former_program};
+use super::{OLDEST_FORMAT, format_level, former_program};
 use crate::fixture::{leave_open, open_transactional, three_transactions};
 use crate::quotas::{self, connect};
 use crate::security::acls::call_until;
@@ -131,7 +131,7 @@ fn fail_over(release: &str, recorded: &Value) {
         let tool = tool(node, recorded);
         tool.await_queries(&queries);
         assert_eq!(content(node), recorded["content"]);
-        assert_eq!(format_level(node), LATEST_FORMAT);
+        assert_eq!(format_level(node), OLDEST_FORMAT);
     };
     check(&node);
     node.kill();

@@ -17,12 +17,13 @@ use super::copies::{
     LARGE_BYTES, LARGE_KEY, MIN_LAG, SETTINGS, SUFFICIENT_LIMIT, UNDONE_CONFIGS, interrupt_undo,
     next_point, old_values, write_old_values,
 };
-use super::failback::{self, KAFKA_SETTINGS, failback, finish_and_resume, tool};
+use super::failback::{self, KAFKA_SETTINGS, assert_copied, content_from, failback, read, tool};
 use super::fixtures::{self, SEVENTH, keep_history, open, start_former};
-use super::former_program;
 use super::subcommands::Tool;
+use super::{finalize, former_program};
 use crate::archive::delete_records;
 use crate::archive::undo::{await_config, numbered, table, values, write};
+use crate::fixture::{await_stable, leave_open};
 
 const RETURNED: &str = "returned";
 const TABLE: &str = "table";
@@ -55,8 +56,8 @@ fn finish_undo(node: &Tarn, kafka: &Kafka, undo: &str) {
     assert!(!topics.to_string().contains("tarn-undo"), "{topics}");
 }
 
-#[test]
-fn a_failback_of_the_seventh_release_resumes_and_its_undo_of_a_table_ends() {
+/// Returns Kafka, Tarn and the recorded values.
+fn open_clusters() -> (Kafka, Tarn, Value) {
     let recorded = fixtures::read_json(SEVENTH, "unfinished");
     let data = fixtures::unpack(SEVENTH, "unfinished-kafka");
     let kafka = Kafka::start_on(data, &KAFKA_SETTINGS);
@@ -64,12 +65,74 @@ fn a_failback_of_the_seventh_release_resumes_and_its_undo_of_a_table_ends() {
     // The stored address may belong to another process by now.
     let allowed = [("mirror.source.allowed.addresses", address.as_str())];
     let settings = [&SETTINGS[..], &allowed].concat();
-    let mut node = open(SEVENTH, "unfinished-tarn", &settings);
+    let node = open(SEVENTH, "unfinished-tarn", &settings);
     for mirror in [RETURNED, "undone"] {
         let moved = format!("config {mirror} --set bootstrap.servers={address}");
         tool(&node, &kafka).json(&moved);
     }
-    finish_and_resume(&node, &kafka, RETURNED, &recorded);
+    (kafka, node, recorded)
+}
+
+fn end_transaction(cluster: &Cluster, operation: &str) {
+    cluster.call(operation, json!({"name": cluster.bootstrap}));
+    cluster.call("producer_close", json!({"name": cluster.bootstrap}));
+    await_stable(cluster, RETURNED, 0);
+}
+
+fn assert_mirrored(node: &Tarn, kafka: &Kafka) {
+    node.await_caught_up(&kafka.cluster(), RETURNED, 3, SETTLE_LIMIT);
+    for partition in 0..3 {
+        let [here, there] =
+            [node.port(), kafka.port()].map(|port| read(port, RETURNED, partition, true));
+        assert_eq!(content_from(&here, 0), content_from(&there, 0));
+    }
+}
+
+#[test]
+fn a_failback_of_the_seventh_release_copies_later_records_once_the_upgrade_is_finalized() {
+    let (kafka, mut node, recorded) = open_clusters();
+    let (source, standby) = (kafka.cluster(), node.cluster());
+    let tool = tool(&node, &kafka);
+    let end = standby.end_offset(RETURNED, 0);
+    standby.produce_many(RETURNED, 1, 2, 9, json!({}));
+    for options in [" --dry-run", ""] {
+        let output = tool.run(&(failback(RETURNED) + options));
+        let is_explained = output.stderr.contains("tarn features upgrade");
+        assert!(output.code == 1 && is_explained, "{output:?}");
+    }
+    assert_copied(&kafka, RETURNED, &recorded);
+
+    // Only a new run makes the cutover.
+    finalize(&node);
+    standby.produce_many(RETURNED, 1, 1, 10, json!({}));
+    source.produce_many(RETURNED, 1, 1, 11, json!({}));
+    let [on_tarn, on_kafka] = [node.port(), kafka.port()].map(|it| read(it, RETURNED, 0, true));
+    let report = tool.json(&failback(RETURNED));
+    assert_eq!([&report["cutOver"], &report["resumed"]], [true; 2]);
+    let expected = [content_from(&on_kafka, 0), content_from(&on_tarn, end)].concat();
+    let returned = read(kafka.port(), RETURNED, 0, true);
+    assert_eq!(content_from(&returned, 0), expected);
+    assert_mirrored(&node, &kafka);
+    node.check_healthy();
+}
+
+#[test]
+fn a_failback_of_the_seventh_release_resumes_and_its_undo_of_a_table_ends() {
+    let (kafka, mut node, recorded) = open_clusters();
+    let (source, standby) = (kafka.cluster(), node.cluster());
+    finalize(&node);
+    assert_copied(&kafka, RETURNED, &recorded);
+    // A late abort on Tarn is nothing to copy, so the applications on Kafka keep running.
+    leave_open(&standby, RETURNED, &standby.bootstrap, 1);
+    end_transaction(&standby, "txn_abort");
+    let copied = read(kafka.port(), RETURNED, 0, true).len();
+    leave_open(&source, RETURNED, &source.bootstrap, 1);
+    let report = tool(&node, &kafka).json(&failback(RETURNED));
+    assert_eq!([&report["verified"], &report["resumed"]], [true; 2]);
+    end_transaction(&source, "txn_commit");
+    assert_eq!(read(kafka.port(), RETURNED, 0, true).len(), copied + 1);
+    assert_mirrored(&node, &kafka);
+
     finish_undo(&node, &kafka, recorded["tableUndo"].as_str().unwrap());
     node.check_healthy();
 }
