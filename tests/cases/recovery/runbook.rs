@@ -184,8 +184,8 @@ impl Site {
                 produce(&home, "payments", 0, 2000..2500);
             }
             "refunds are lost" => refunds::lose(&kafka, &self.dr),
-            "refunds fail back" => refunds::fail_back(&kafka, &dr),
-            "refunds are replayed on Kafka" => refunds::check_replay_on_kafka(&kafka),
+            "refunds are processed on Tarn" => refunds::process_replayed(&dr),
+            "refunds are on Kafka" => refunds::check_on_kafka(&kafka),
             other => panic!("the transcript has a step that this case does not know: {other}"),
         }
     }
@@ -403,8 +403,8 @@ fn the_transcript_has_the_commands_of_the_guides() {
 fn the_manual_warns_of_harm_that_no_command_can_detect() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for (page, words) in [
-        ("return.md", "Replay only inputs"),
-        ("return.md", "Replay only once"),
+        ("return.md", "Replay only input that no application has produced"),
+        ("failback.md", "an idle producer that you have not stopped"),
         ("mistakes.md", "correct the config in its resource"),
         ("failover.md", "Strimzi's User Operator"),
         ("failover.md", "clients that use IAM access control"),

@@ -1,4 +1,4 @@
-//! A failover loses three refunds. The transcript replays them in both ways that the guides show.
+//! A failover loses three refunds. The failback is rejected until the transcript replays them.
 
 use std::ops::Range;
 
@@ -49,23 +49,17 @@ pub(super) fn lose(kafka: &Cluster, dr: &Tarn) {
     succeeds(&dr.bootstrap(), failover);
     produce(kafka, TOPIC, 0, LOST);
     produce(&dr.cluster(), TOPIC, 0, NEW);
+    commit(&dr.cluster(), MOVED, dr.cluster().end_offset(TOPIC, 0));
 }
 
-/// The group that has moved reads the replayed refunds on Tarn, and never their originals.
-pub(super) fn fail_back(kafka: &Cluster, dr: &Cluster) {
-    commit(dr, MOVED, MIRRORED.end.into());
-    assert_eq!(unread(dr, MOVED), Vec::from_iter(NEW.chain(LOST)));
+pub(super) fn process_replayed(dr: &Cluster) {
+    assert_eq!(unread(dr, MOVED), Vec::from_iter(LOST));
     commit(dr, MOVED, dr.end_offset(TOPIC, 0));
-    succeeds(
-        &dr.bootstrap,
-        "failback prod refunds --quiet-period=1s --yes",
-    );
+}
+
+/// The group that has read the replayed refunds on Tarn never gets their originals.
+pub(super) fn check_on_kafka(kafka: &Cluster) {
     assert!(unread(kafka, MOVED).is_empty());
     let with_duplicates = LOST.chain(NEW).chain(LOST);
     assert_eq!(unread(kafka, STAYED), Vec::from_iter(with_duplicates));
-}
-
-/// A replay after the failback reaches the group that has moved too.
-pub(super) fn check_replay_on_kafka(kafka: &Cluster) {
-    assert_eq!(unread(kafka, MOVED), Vec::from_iter(LOST));
 }

@@ -9,8 +9,6 @@ use super::read_doc;
 const PAUSE: &str = "tarn mirror pause prod orders";
 const FAILOVER: &str = "tarn mirror failover prod --all";
 const REPLAY: &str = "tarn mirror truncated export prod orders --salvaged --to-topic orders";
-const FAILBACK: &str =
-    "tarn mirror failback prod --all --to-command-config source-admin.properties";
 const CLEAN_UP: &str = "tarn mirror report prod --output prod.html";
 
 const DRILLS: &str = r#"
@@ -59,7 +57,7 @@ pub(super) struct Visit {
     pub(super) prints: &'static str,
 }
 
-pub(super) const VISITS: [Visit; 10] = [
+pub(super) const VISITS: [Visit; 9] = [
     Visit {
         before: PAUSE,
         commands: Commands::Script(DRILLS),
@@ -75,16 +73,8 @@ pub(super) const VISITS: [Visit; 10] = [
     },
     Visit {
         before: REPLAY,
-        commands: Commands::Guide("return.md", &["--to-topic orders --dry-run"]),
-        prints: "Append to orders: up to 2 records",
-    },
-    Visit {
-        before: FAILBACK,
-        commands: Commands::Guide(
-            "return.md",
-            &["--output lost.jsonl", "source-admin.properties --dry-run"],
-        ),
-        prints: "Nothing is deleted or replaced on",
+        commands: Commands::Guide("return.md", &["--output lost.jsonl"]),
+        prints: "Wrote 2 records",
     },
     Visit {
         before: CLEAN_UP,
