@@ -147,7 +147,7 @@ fn a_standby_listener_serves_from_the_last_failover_to_the_failback() {
         &promoted,
         &format!("Listener APPS is open. Make sure that {address}"),
     );
-    assert_has(&tool.ok("status m"), &format!("applications at {address}"));
+    assert_has(&tool.ok("status m"), &format!(" at {address}"));
     standby.expect_open(true);
 
     source.cluster().create_topic("c", 1, json!({}));

@@ -150,6 +150,10 @@ fn a_topic_that_the_mirror_had_not_found_is_appended_and_other_changes_can_stay_
     assert_eq!(committed(&production, &young, (&young, 0)), 81);
     assert_rejects_writes(&dr, &young);
 
+    run(
+        &tarn,
+        "config m --set mirror.metadata.refresh.interval.ms=500",
+    );
     let report = failback(&tarn, "--all --copy-new-topics=false --copy-configs=false");
     let left = [format!("topic {local}"), format!("config {topic}")];
     assert_eq!(left_behind(&report), left);

@@ -112,7 +112,8 @@ fn compaction_on_tarn_makes_no_group_skip_a_record() {
         dr.produce(&topic, records, json!({"linger.ms": "100"}));
     };
     write(&[0, 1, 2, 3, 4, 5]);
-    copy(&tarn, "--all");
+    cut_over(&tarn, "--all");
+    run(&tarn, "failback m --all --release --yes");
     let copied = read(&dr, &topic, 0, true);
 
     // Removes copied records, and leaves a gap in a batch that is not copied yet.

@@ -197,7 +197,7 @@ fn compaction_retention_and_new_topics_are_padded_and_tables_reconciled() {
 
     let arguments =
         "--all --keep-offsets --copy-new-topics --reconcile-tables --copy-configs=false";
-    let report = failback(&tarn, &format!("{arguments} --dry-run"));
+    let report = copy(&tarn, arguments);
     cut_over(&tarn, arguments);
     assert_eq!(
         report["padding"]["firstMarkers"],

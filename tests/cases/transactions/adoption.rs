@@ -250,7 +250,7 @@ fn a_prepared_transaction_is_committed_on_tarn_and_returns_to_kafka() {
     }
     await_stable(&source, &topic, 0);
     // The second run must not copy the transaction again.
-    let failback = format!("failback m {topic} --quiet-period 0s --yes");
+    let failback = format!("failback m {topic} --keep-offsets=false --quiet-period 0s --yes");
     kill_after_cutover(&tarn, &failback);
     text(&tarn, &failback);
     let on_kafka = committed(&kafka.bootstrap(), &topic, 0);

@@ -142,7 +142,8 @@ fn a_failback_follows_both_outcomes_of_each_transaction() {
     tarn.stop();
     tarn.restart();
     // Only there does the group pass a record that only Kafka has.
-    let choices = fails(&tarn, FAILBACK, (1, "rejected"))["choices"].take();
+    let preview = format!("{FAILBACK} --dry-run");
+    let choices = fails(&tarn, &preview, (1, "rejected"))["choices"].take();
     assert_eq!(choices[0]["names"], json!([mixed]), "{choices}");
     let failback = format!("{FAILBACK} --skip-lost {mixed}");
     thread::scope(|scope| {
@@ -160,7 +161,7 @@ fn a_failback_follows_both_outcomes_of_each_transaction() {
         });
         kill_after_cutover(&tarn, &failback);
     });
-    let report = json(&tarn, &format!("{FAILBACK} --dry-run"));
+    let report = json(&tarn, &preview);
     assert_eq!(results(&report, &topics, &job), EXPECTED);
     fail_back_again(&tarn, &topics, &job);
 }
