@@ -116,11 +116,11 @@ const FEATURES: [(Feature, usize); 22] = [
     (Feature::StoredOffsets, 2),
     (Feature::NoLoss, 8),
     (Feature::AppendTime, 3),
-    (Feature::SizeLimit, 2),
+    (Feature::ExcludedTopic, 5),
     (Feature::SmallQuota, 4),
     (Feature::SlowProducer, 3),
     (Feature::Distant, 5),
-    (Feature::ExcludedTopic, 5),
+    (Feature::SizeLimit, 2),
     (Feature::IdleTopic, 5),
 ];
 
