@@ -14,7 +14,7 @@ use std::ops::Range;
 use crate::failback::checkpoint::{Checkpoint, KafkaOnly};
 use crate::failback::kafka_offset::KafkaOffset;
 use crate::failback::run::partition::used_offsets;
-use crate::failback::spanning::Spanning;
+use crate::failback::spanning::{Placement, Spanning};
 use crate::failback::uncounted::Uncounted;
 
 /// How far the failback of a partition has got.
@@ -196,7 +196,22 @@ impl Log<'_> {
         let lost_to = self.state.lost().to;
         let passes = self.spanning.passes(only, reader.on_kafka, lost_to)
             || self.uncounted.unread(reader.on_kafka) > 0;
-        reader.is_translated && (has_read_new || is_running) && passes
+        let moves_past = (has_read_new || is_running) && passes;
+        reader.is_translated && (moves_past || self.is_placed_past_loss(reader))
+    }
+
+    /// Whether a spanning transaction puts a group that has read nothing new past lost records.
+    fn is_placed_past_loss(&self, reader: Reader) -> bool {
+        let only = self.state.kafka_only;
+        let on_tarn = reader
+            .on_tarn
+            .filter(|it| *it <= self.first_new && !reader.has_moved);
+        let position = match on_tarn.map(|offset| self.spanning.place(offset, false)) {
+            Some(Placement::Shared { offset, .. }) => offset,
+            Some(Placement::InCopy) => self.state.lost().to,
+            None => return false,
+        };
+        self.spanning.passes(only, reader.on_kafka, position)
     }
 
     /// The records that only Kafka has, and that the group has read or will read.
