@@ -133,6 +133,7 @@ fn a_topic_that_the_mirror_had_not_found_is_appended_and_other_changes_can_stay_
         dr.produce_many(name, 1, 87, 10, json!({}));
     }
     commit(&dr, &young, (&young, 0), 80);
+    set(&production, &topic, "segment.ms", 888_000);
     set(&dr, &topic, "segment.ms", 777_000);
     let mut expected = read(&production, &young, 0, true);
     expected.extend(read(&dr, &young, 0, true));
@@ -161,7 +162,7 @@ fn a_topic_that_the_mirror_had_not_found_is_appended_and_other_changes_can_stay_
     assert!(on_kafka.is_err(), "{on_kafka:?}");
     dr.produce_many(&local, 1, 1, 10, json!({}));
     for cluster in [&production, &dr] {
-        await_config(cluster, &topic, "segment.ms", "604800000");
+        await_config(cluster, &topic, "segment.ms", "888000");
     }
 }
 

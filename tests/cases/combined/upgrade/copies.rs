@@ -191,6 +191,9 @@ fn surviving_queries(recorded: &Value) -> Value {
         if let Some(Value::Object(resumption)) = query["stdout"].get_mut("resumption") {
             resumption.remove("replacedPartitions");
         }
+        if let Some(Value::Object(plan)) = query["stdout"].get_mut("plan") {
+            plan.remove("staleKeys");
+        }
         if let Some(Value::Array(rows)) = query["stdout"].get_mut("partitions") {
             for row in rows.iter_mut().filter_map(Value::as_object_mut) {
                 row.retain(|name, _| !name.starts_with("uncertain"));
