@@ -148,6 +148,19 @@ fn a_file_is_checked_whole_shown_as_a_diff_and_applied_once() {
 }
 
 #[test]
+fn a_confirmed_exclusion_ends_the_copy() {
+    let (kafka, tarn) = (Kafka::shared(), &Tarn::start());
+    let topic = sample_topic(kafka, "scratch", 1, 10);
+    write(tarn, &kafka.bootstrap(), &[&format!("topics: [{topic}]")]);
+    text(tarn, APPLY);
+    let exclude = format!("configs: {{mirror.topics.exclude: {topic}}}");
+    write(tarn, &kafka.bootstrap(), &[&exclude]);
+    let applied = text(tarn, "apply mirrors.yaml --yes");
+    assert_has(&applied, &format!("- topic {topic}: its copy ends"));
+    await_status(tarn, "has ended the copy of all its topics");
+}
+
+#[test]
 fn no_topic_is_failed_over_resumed_or_added_again() {
     let (kafka, tarn) = (Kafka::shared(), &Tarn::start());
     let [failed, paused, promoted] = ["a", "b", "c"].map(|it| sample_topic(kafka, it, 1, 10));
