@@ -547,11 +547,11 @@ async function aReverseMirrorReturnsTheTopic() {
   await ask('tarn', 'produce', { topic: 'ledger', partitions: 1, count: 2, size: 10, props: {} });
   await see(page, `tarn mirror create back --source localhost:`);
   assert.doesNotMatch(await page.locator('main').textContent(), /HOST:PORT|return to Kafka|Fail back/);
-  await ask('home', 'run', { line: `mirror create back --source ${world.plainAddress} --set mirror.acl.sync.enable=false` });
-  await ask('home', 'run', { line: 'mirror add back ledger --yes' });
+  await ask('home', 'run', { line: `create back --source ${world.plainAddress} --set mirror.acl.sync.enable=false` });
+  await ask('home', 'run', { line: 'add back ledger --yes' });
   await see(page, 'promote the topics there');
   assert.deepEqual(await advised(), []);
-  await ask('home', 'run', { line: 'mirror promote back ledger --yes --force --quiet-period 200ms' });
+  await ask('home', 'run', { line: 'promote back ledger --yes --force --quiet-period 200ms' });
   await click(page.locator('.verdict'), 'Add topics…');
   await click(page, 'Preview');
   await page.getByLabel('to confirm').fill('home');

@@ -48,17 +48,16 @@ function space({ brokers, bucket }) {
 }
 
 /**
- * After a deletion of records, all that its topics have had since. A point from before the deletion
- * would lack their newest records. Otherwise the topics at their latest point.
+ * After a deletion, all that its topics have had since. A point from before the deletion would lack
+ * their newest records. Otherwise all topics at the latest point.
  * @param {Archive} archive
  * @param {Verdict['undo']} deletion
  * @returns {Partial<ActionRequest>}
  */
 function restorePreset({ lastMs, topics }, deletion) {
-  const selection = { all: !deletion, topics: deletion?.topics };
-  if (deletion?.sinceMs) return { ...selection, sinceMs: deletion.sinceMs };
   const lastPoints = topics.rows.filter((row) => deletion?.topics.includes(row.topic)).map((row) => row.lastMs ?? Infinity);
-  return { ...selection, timeMs: Math.ceil(Math.min(lastMs ?? 0, ...lastPoints) / 1000) * 1000 };
+  const pointMs = Math.ceil(Math.min(lastMs ?? 0, ...lastPoints) / 1000) * 1000;
+  return deletion ? { all: false, topics: deletion.topics, sinceMs: deletion.sinceMs ?? pointMs } : { all: true, timeMs: pointMs };
 }
 
 /** @type {import('./mirror.js').Tab} */

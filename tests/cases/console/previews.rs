@@ -12,6 +12,7 @@ use crate::security::acls::create_topic;
 use crate::subcommands::on_terminal;
 
 const SPLIT_BRAIN: &str = "(a split brain)";
+const ARCHIVE: &str = "mirror.archive.retention.ms=3600000\nmirror.archive.point.interval.ms=500";
 
 /// Mirror `m` has copied the only record of topic `t`.
 fn mirrored(config: &str) -> (Tarn, Tarn, Console) {
@@ -86,23 +87,40 @@ fn an_outage_is_not_dated_by_an_earlier_pause() {
     assert!(time_in("state") > time_in("loss"), "{verdict}");
 }
 
+/// Mirrors 9 records after a restore point. Returns the request for a restore since that point.
+fn write_after_a_point(source: &Tarn, console: &Console) -> Value {
+    let point_ms = wait::until(SETTLE_LIMIT, "a point of the topic", || {
+        let archive = console.call("GET", "mirrors/m/archive", "")?;
+        let last_ms = archive["topics"]["rows"][0]["lastMs"].as_i64();
+        last_ms.ok_or(archive.to_string())
+    });
+    produce(source, "t", &[&b"newer"[..]; 9]);
+    console.until("mirrors/m/topics/t", r#""destinationOffset":10"#);
+    json!({"action": "restore", "topics": ["t"], "sinceMs": point_ms + 1})
+}
+
 #[test]
 fn a_restore_since_a_deletion_has_the_records_that_no_earlier_point_has() {
-    let config = "mirror.archive.retention.ms=3600000\nmirror.archive.point.interval.ms=500";
-    let (source, tarn, console) = mirrored(config);
-    console.until("mirrors/m/archive", r#""topic":"t""#);
-    let since_ms = console.until("mirrors/m/archive", "lastMs")["lastMs"].as_i64();
-    produce(&source, "t", &[&b"newer"[..]; 9]);
-    console.until("mirrors/m/topics/t", r#""destinationOffset":10"#);
+    let (source, tarn, console) = mirrored(ARCHIVE);
+    let restore = write_after_a_point(&source, &console);
     let deletion = json!({"topic": "t", "before": 10});
     source.cluster().call("delete_records", deletion);
     await_verdict(&console, "deletion");
-    let request = json!({"action": "restore", "topics": ["t"], "sinceMs": since_ms.unwrap() + 1});
-    let job = console.run(request);
+    let job = console.run(restore);
     let command = job["command"].as_str().unwrap();
     assert!(command.contains("--since") && !command.contains("--to"));
     assert_eq!(tarn.cluster().consume("restore.t", 0, true).len(), 10);
     invalid_input_is_rejected_by_the_preview(&source, &console);
+}
+
+#[test]
+fn a_restore_since_the_last_point_has_all_records_of_a_deleted_topic() {
+    let (source, tarn, console) = mirrored(ARCHIVE);
+    let restore = write_after_a_point(&source, &console);
+    source.cluster().call("delete_topic", json!({"topic": "t"}));
+    await_verdict(&console, "deletion");
+    console.run(restore);
+    assert_eq!(tarn.cluster().consume("restore.t", 0, true).len(), 10);
 }
 
 fn invalid_input_is_rejected_by_the_preview(source: &Tarn, console: &Console) {
