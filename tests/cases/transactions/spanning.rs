@@ -179,6 +179,8 @@ fn fail_back_again(tarn: &Tarn, topics: &[String; 8], job: &str) {
     commit_offset(tarn.port(), key, offset, &checkpoint.to_string());
     commit_offset(kafka.port(), (job, adopted), 0, "");
     commit_offset(tarn.port(), (key.0, expired), 0, "");
+    // After a cutover, Tarn also rejects deletions.
+    text(tarn, "failback m --all --release --yes");
     expire(&tarn.cluster(), both);
     let plan = text(tarn, &format!("{FAILBACK} --dry-run"));
     let warning = format!("groups can miss or repeat their records in: {both}-0.\n");
