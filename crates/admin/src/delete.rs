@@ -57,13 +57,16 @@ fn is_mirrored(row: &PartitionRow) -> bool {
 
 /// Fails during a failback or an undo. A finished failback to a rebuilt Kafka has no step left.
 fn check_idle(mirror: &str, description: &Description) -> Result<(), AdminError> {
-    let failbacks = description.memory_of(mirror).failbacks;
+    let memory = description.memory_of(mirror);
+    let is_rebuilt = |topic: &str| {
+        memory
+            .failbacks
+            .get(topic)
+            .is_some_and(|it| it.has_other_topic_id())
+    };
     let mut returning = topics_with(description, Cause::FailbackVerified);
-    returning.retain(|it| {
-        !failbacks
-            .get(it)
-            .is_some_and(|marks| marks.has_other_topic_id())
-    });
+    // A release ends the cutover, and keeps this notice.
+    returning.retain(|topic| memory.is_cut_over(topic) && !is_rebuilt(topic));
     returning.extend(topics_with(description, Cause::FailbackUnfinished));
     if !returning.is_empty() {
         return Err(AdminError::Precondition(format!(

@@ -157,8 +157,8 @@ impl Admin {
         })
     }
 
-    /// Removes the salvaged files that precede the latest failover of their topic, and returns their
-    /// number. Their records were replayed or given up at that time.
+    /// Removes the salvaged files that precede the latest failover of their topic, and returns
+    /// their number. Their records were replayed or given up at that time.
     pub async fn drop_earlier_failovers(
         &self,
         list: &mut Truncations,

@@ -27,7 +27,8 @@ Tarn rejects writes next. Are all applications stopped, also idle producers and 
 assign()?";
 
 const NOT_STOPPED: &str = "\
-There was no cutover, so Tarn still accepts writes. Stop the applications, and run the command again";
+There was no cutover, so Tarn still accepts writes. Stop the applications, and run the command \
+again";
 
 const NOT_MIRRORED: &str = "\
 The applications can stay on Kafka, but Tarn is not their standby until the command is repeated.\n";
@@ -50,11 +51,11 @@ const COPY_OPTIONS: [&str; 13] = [
 
 /// Return failed-over topics to Apache Kafka.
 ///
-/// Copies the committed records written since the failover exactly once, and verifies them. Once the
-/// applications have stopped, Tarn rejects writes, and the groups move to Kafka. Tarn then mirrors
-/// the topics again. A plan that would skip records, mix tables or leave changes behind is rejected
-/// until you choose. After an interruption, run it again; a new run stops an earlier one. --timeout
-/// is how long a failing request is retried.
+/// Copies the committed records written since the failover exactly once, and verifies them. Once
+/// the applications have stopped, Tarn rejects writes, and the groups move to Kafka. Tarn then
+/// mirrors the topics again. A plan that would skip records, mix tables or leave changes behind is
+/// rejected until you choose. After an interruption, run it again; a new run stops an earlier one.
+/// --timeout is how long a failing request is retried.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tarn mirror failback prod --all --dry-run

@@ -7,7 +7,9 @@ use std::path::Path;
 
 use serde_json::json;
 use tarn_admin::{ErrorKind, HistoryQuery, Truncations, VerifyOptions};
-use tarn_copy_back::export::{ExportTarget, check_export_target, export_plan, export_truncated};
+use tarn_copy_back::export::{
+    ExportReport, ExportTarget, check_export_target, export_plan, export_truncated,
+};
 use tarn_mirror_model::words::count;
 
 use super::arguments::{
@@ -35,6 +37,27 @@ fn create_private(path: &Path) -> Result<File, CliError> {
         .mode(0o600)
         .open(path);
     file.map_err(|e| CliError::failed(format!("Cannot create {}: {e}", path.display())))
+}
+
+fn export_text(it: &Export, report: &ExportReport) -> String {
+    let (records, left_out) = (count(report.exported, "record"), report.left_out);
+    let mut text = match (&it.to_topic, &it.output) {
+        (Some(topic), _) => format!(
+            "Produced {records} to {topic}; skipped {left_out} of aborted or open \
+                 transactions\n"
+        ),
+        (_, Some(path)) => format!("Wrote {records} to {}\n", path.display()),
+        _ => String::new(),
+    };
+    if report.resent > 0 {
+        let resent = count(report.resent, "record");
+        text += &format!("Skipped {resent} that producers have resent to this cluster\n");
+    }
+    if report.already_produced > 0 {
+        let records = count(report.already_produced, "record");
+        text += &format!("Skipped {records} that an earlier export has produced\n");
+    }
+    text
 }
 
 impl Session<'_> {
@@ -244,23 +267,7 @@ impl Session<'_> {
         let export = export_truncated(&self.admin, &mut list, target);
         let report = within(self.timeout, export).await?;
         console.record(&list);
-        let (records, left_out) = (count(report.exported, "record"), report.left_out);
-        let mut text = match (&it.to_topic, &it.output) {
-            (Some(topic), _) => format!(
-                "Produced {records} to {topic}; skipped {left_out} of aborted or open \
-                 transactions\n"
-            ),
-            (_, Some(path)) => format!("Wrote {records} to {}\n", path.display()),
-            _ => String::new(),
-        };
-        if report.resent > 0 {
-            let resent = count(report.resent, "record");
-            text += &format!("Skipped {resent} that producers have resent to this cluster\n");
-        }
-        if report.already_produced > 0 {
-            let records = count(report.already_produced, "record");
-            text += &format!("Skipped {records} that an earlier export has produced\n");
-        }
+        let text = export_text(it, &report);
         console.report(report, &text);
         Ok(list.outcome()?)
     }

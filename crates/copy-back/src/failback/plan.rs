@@ -175,6 +175,35 @@ async fn explain_open_transaction(error: AdminError, kafka: &Brokers, key: &Key)
     AdminError::Precondition(format!("{error}. {owner}.\n{OPEN_TRANSACTION_REMEDY}"))
 }
 
+/// Accepts the records that the survey has found on Kafka, unless they are in an unrelated topic or
+/// in an open transaction.
+fn check_own_records(
+    partition: &mut Partition,
+    known: &Known,
+    comparison: &Comparison,
+) -> Result<()> {
+    let (topic, state) = (&partition.key.0, &mut partition.state);
+    let writer = &mut partition.other_writer;
+    let has_records = writer
+        .take_if(|it| matches!(it, OtherWriter::Appended(_)))
+        .is_some();
+    let is_appended = comparison.is_same_cluster && comparison.new_topics.contains(topic);
+    let has_begun = state.copy.is_some() || state.returned_at.is_some();
+    if has_records && known.topics[topic].is_new && !is_appended && !has_begun {
+        let hint = match comparison.is_same_cluster {
+            true => "",
+            false => "Check the address. ",
+        };
+        return Err(AdminError::Precondition(format!(
+            "{} on Kafka has records, but is not the topic that was mirrored. {hint}A failback \
+             does not write to such a topic",
+            label(&partition.key)
+        )));
+    }
+    partitions::infer_return(state, partition.phase);
+    partition.check_only_writer()
+}
+
 impl Context<'_> {
     fn brokers(&self, name: &'static str, cluster: Cluster) -> Brokers {
         let topics = self.report.topics.iter().map(Str::from).collect();
@@ -464,31 +493,7 @@ impl Context<'_> {
             let read = lanes.each(|mut lane| async move { lane.read_new().await });
             read.await?;
         }
-        let check = lanes.map(|it| {
-            let writer = it
-                .other_writer
-                .take_if(|it| matches!(it, OtherWriter::Appended(_)));
-            let is_appended =
-                comparison.is_same_cluster && comparison.new_topics.contains(&it.key.0);
-            let is_unrelated = known.topics[&it.key.0].is_new
-                && !is_appended
-                && it.state.copy.is_none()
-                && it.state.returned_at.is_none();
-            partitions::infer_return(&mut it.state, it.phase);
-            match writer.is_some() && is_unrelated {
-                true => Err(AdminError::Precondition(format!(
-                    "{} on Kafka has records, but is not the topic that was mirrored. {}A \
-                     failback does not write to such a topic",
-                    label(&it.key),
-                    if comparison.is_same_cluster {
-                        ""
-                    } else {
-                        "Check the address. "
-                    }
-                ))),
-                false => it.check_only_writer(),
-            }
-        });
+        let check = lanes.map(|partition| check_own_records(partition, known, comparison));
         for (key, result) in check.await {
             if let Err(error) = result {
                 return Err(explain_open_transaction(error, kafka, &key).await);

@@ -480,7 +480,7 @@ impl SizeCheck<'_> {
     }
 }
 
-/// Whether markers can take a notable share of the history that Kafka would keep without them. Pure.
+/// Whether markers can take a notable share of the history that Kafka would keep. Pure.
 ///
 /// If the copied records alone reach the limit, the older records and the padded gap before the
 /// copy expire anyway. A compacted log also has gaps between the copied records.

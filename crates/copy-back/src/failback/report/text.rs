@@ -27,6 +27,7 @@ impl FailbackReport {
     pub fn plan_text(&self, is_salvaged: bool, layout: Layout) -> String {
         let mut lines = Vec::new();
         let counted = self.partitions.iter();
+        let counted = counted.filter(|row| !self.replayed.contains(&row.topic));
         let counted = counted.map(|row| (row.topic.as_str(), row.kafka_only_records));
         let unmirrored = self.unmirrored_partitions.iter();
         let unmirrored = unmirrored.map(|it| (it.topic.as_str(), it.records()));
@@ -70,8 +71,8 @@ impl FailbackReport {
         lines
     }
 
-    /// The result up to the move of the groups, of the run that had the `plan`. `is_ok` says whether
-    /// it has got there without error.
+    /// The result up to the move of the groups, of the run that had the `plan`. `is_ok` says
+    /// whether it has got there without error.
     pub fn result_text(&self, plan: &FailbackReport, is_ok: bool, layout: Layout) -> String {
         let has_topics = !self.topics.is_empty();
         let mut lines = Vec::from_iter(match has_topics {

@@ -113,7 +113,6 @@ impl Follow<'_> {
                     None => break,
                 },
             };
-
             self.advise_stopping(&mut advice, &wait, checked).await?;
             self.wait_for(&meter, wait);
             if remaining == 0 {

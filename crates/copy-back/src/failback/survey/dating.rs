@@ -1,8 +1,8 @@
 //! Finds the compacted topics to which Kafka has accepted writes since the failover. Their values
 //! can be newer than Tarn's. Changes nothing.
 //!
-//! The end offset that Tarn has recorded for Kafka's log dates the records on one side of it. On the
-//! other side, only a timestamp after the failover is evidence, because producers can set older
+//! The end offset that Tarn has recorded for Kafka's log dates the records on one side of it. On
+//! the other side, only a timestamp after the failover is evidence, because producers can set older
 //! timestamps.
 //!
 //! Guards M-44.

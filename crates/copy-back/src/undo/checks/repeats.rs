@@ -13,7 +13,7 @@ use tarn_mirror_model::words::count;
 
 use crate::copy::space::reject_if_any;
 use crate::undo::context::{Context, TopicUndo};
-use crate::undo::report::rows::GroupEffect;
+use crate::undo::report::rows::{GroupEffect, Harm};
 
 const SUMMARY: &str = "Groups could read records twice, or end with an older value";
 const STOP: &str = "\
@@ -21,15 +21,6 @@ Stop the producers, let the consumers read to the end, and stop them too. Then r
 again.";
 const CONSENT: &str = "\
 If the consumers tolerate repeated records, and old records after newer ones, add --accept-repeats";
-
-/// The offsets of one partition that a group must not get without consent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Harm {
-    /// It has read them, and cannot be moved past them.
-    pub(crate) repeated: i64,
-    /// It may have read them, or it would read them after newer records.
-    pub(crate) doubtful: i64,
-}
 
 fn harmed(effects: &[GroupEffect]) -> impl Iterator<Item = &GroupEffect> {
     effects.iter().filter(|it| it.harm != Harm::default())

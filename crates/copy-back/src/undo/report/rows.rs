@@ -10,7 +10,6 @@ use tarn_mirror_model::words::count;
 use crate::copy::configs::TopicConfigs;
 use crate::copy::target::Topic;
 use crate::undo::checkpoint::Mistake;
-use crate::undo::checks::repeats::Harm;
 use crate::undo::context::{Step, TopicUndo};
 use crate::undo::report::warnings::Warnings;
 use crate::undo::run::compaction;
@@ -246,4 +245,13 @@ impl UndoReport {
         }
         self
     }
+}
+
+/// The offsets of one partition that a group must not get without consent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Harm {
+    /// It has read them, and cannot be moved past them.
+    pub(crate) repeated: i64,
+    /// It may have read them, or it would read them after newer records.
+    pub(crate) doubtful: i64,
 }

@@ -25,10 +25,10 @@ use crate::copy::batches::Batch;
 use crate::copy::groups::{self, Groups, commit_unless_active};
 use crate::copy::records;
 use crate::undo::checkpoint::CopyState;
-use crate::undo::checks::repeats::{self, Harm};
+use crate::undo::checks::repeats;
 use crate::undo::context::{Context, Ends, Step, TopicUndo, staging_key};
 use crate::undo::reader::{Deleted, Reader};
-use crate::undo::report::rows::GroupEffect;
+use crate::undo::report::rows::{GroupEffect, Harm};
 use crate::undo::run::log_copy;
 
 /// The most offsets of markers and aborted records that a group passes to reach the returned ones.
@@ -343,7 +343,7 @@ impl Partition<'_> {
                 offset = offset.max(self.own().start + skipped);
             }
             let valid = position.valid(&self.log);
-            let (read_again_max, harm) = self.judge(*position, read, skipped, review);
+            let (read_again_max, harm) = self.judge(*position, read, review, skipped);
             effects.push(GroupEffect {
                 group: group.to_string(),
                 topic: self.key.0.to_string(),
@@ -370,7 +370,7 @@ impl Partition<'_> {
 
     /// The most offsets that a group reads twice, and its harm. It has `read` so many of the
     /// returned ones, and is moved past `skipped` of them.
-    fn judge(&self, position: Position, read: i64, skipped: i64, review: Review) -> (i64, Harm) {
+    fn judge(&self, position: Position, read: i64, review: Review, skipped: i64) -> (i64, Harm) {
         let own = self.own();
         let (end, is_move_certain) = match review {
             Review::AfterCopy => (self.state.copy_end(), true),
