@@ -77,7 +77,10 @@ impl Admin {
         let Ok(Ok(description)) = describe.await else {
             return true;
         };
-        let is_same = |verdict| expected.warnings_of(Some(&verdict)) == expected.warnings;
+        // Each warning says that the source is or may be up. Those words can alternate while a
+        // mirror starts to copy, and the risk stays the same.
+        let is_same =
+            |verdict| expected.warnings_of(Some(&verdict)).len() == expected.warnings.len();
         // The preview had the complete verdict, which takes longer.
         is_same(self.quick_verdict(mirror, &description))
             || is_same(self.verdict_of(mirror, &description, None).await)
