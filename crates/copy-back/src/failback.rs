@@ -113,15 +113,16 @@ impl<'a> Failback<'a> {
 
     /// The last part. It makes Tarn the standby again.
     pub async fn mirror_again(&mut self, cancellation: &Cancellation) -> Result<()> {
-        let Some(copy) = &self.copy else {
-            return Ok(());
-        };
         let context = &mut self.context;
-        let prepared = cancellation.unless_aborted(context.prepare_resumption(copy));
-        let resumed = explained(prepared.await)?;
-        if !resumed.checkpoints.is_empty() {
-            explained(context.resume(&resumed, self.began, cancellation).await)?;
-            context.report.resumed = true;
+        if let Some(copy) = &self.copy {
+            let prepared = cancellation.unless_aborted(context.prepare_resumption(copy));
+            let resumed = explained(prepared.await)?;
+            if !resumed.checkpoints.is_empty() {
+                explained(context.resume(&resumed, self.began, cancellation).await)?;
+                context.report.resumed = true;
+            }
+            let mirror = &context.mirror.mirror;
+            context.admin.warn_of_open_listeners(mirror).await;
         }
         let mirror = &context.mirror.mirror;
         // No later step returns these topics, so the status must not wait for one.
@@ -130,7 +131,6 @@ impl<'a> Failback<'a> {
             let release = || context.admin.release_failback(mirror, &released);
             context.tarn.retrying(release).await?;
         }
-        context.admin.warn_of_open_listeners(mirror).await;
         Ok(())
     }
 

@@ -130,10 +130,11 @@ impl ChangePlan {
     }
 
     fn topics_sentence(&self, verb: &str, report: &ChangeReport, layout: Layout) -> String {
-        let topics = count(report.topics.len(), "topic");
+        let changed = BTreeSet::from_iter(report.topics.iter().chain(&report.cut_over));
+        let topics = count(changed.len(), "topic");
         let mut text = format!("{verb} {topics} of mirror {}", self.change.mirror);
-        if !report.topics.is_empty() {
-            text += &format!(": {}", layout.names(&report.topics));
+        if !changed.is_empty() {
+            text += &format!(": {}", layout.names(changed));
         }
         if let others @ 1.. = report.unchanged.len() - report.cut_over.len() {
             let others = subject(others, "topic", ["has", "have"]);
