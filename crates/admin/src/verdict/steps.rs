@@ -141,7 +141,10 @@ impl Facts<'_> {
         let steps = NextSteps {
             mirror: self.mirror,
             clients: &self.clients,
-            loss: Some(&self.recorded_loss).filter(|_| self.reverted_topics().is_empty()),
+            loss: self
+                .reverted_topics()
+                .is_empty()
+                .then_some(&self.recorded_loss),
             is_salvaged: self.is_salvaged(),
             consumer_outlook: &consumer_outlook,
         };

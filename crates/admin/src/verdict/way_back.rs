@@ -105,7 +105,7 @@ impl Facts<'_> {
         let mut text = Text::default();
         text.note(format!(
             "Neither cluster has accepted a record of {} since the failover. {}",
-            names(&self.failed_over_topics()),
+            names(self.failed_over_topics()),
             self.offer_move()
         ));
         Some(text)
@@ -292,7 +292,7 @@ impl Facts<'_> {
         let mut text = Text::default();
         text.note(format!(
             "An earlier failback has begun to replace the logs of {} on Kafka.",
-            names(&self.topics_with_replacement())
+            names(self.topics_with_replacement())
         ));
         text.add(format!("{REPLACEMENT_CHOICES}."));
         text.say()
