@@ -143,12 +143,12 @@ impl Admin {
         let description = self.describe(Some(mirror)).await?;
         check_idle(mirror, &description)?;
         // The count includes the topics that are added, and do not exist yet.
-        if self
-            .list(Some(mirror))
-            .await?
-            .iter()
-            .any(|it| it.topics > 0)
-        {
+        let has_topics = match self.list(Some(mirror)).await {
+            // The list omits a mirror that the caller may not describe. The deletion tells which.
+            Err(AdminError::UnknownMirror(_)) => false,
+            listed => listed?.iter().any(|it| it.topics > 0),
+        };
+        if has_topics {
             // A topic that the caller may not change must not leave the others unprotected.
             self.end_topics(mirror, true).await?;
             self.end_topics(mirror, false).await?;
