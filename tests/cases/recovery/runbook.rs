@@ -403,7 +403,10 @@ fn the_transcript_has_the_commands_of_the_guides() {
 fn the_manual_warns_of_harm_that_no_command_can_detect() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     for (page, words) in [
-        ("return.md", "Replay only input that no application has produced"),
+        (
+            "return.md",
+            "Replay only input that no application has produced",
+        ),
         ("failback.md", "an idle producer that you have not stopped"),
         ("mistakes.md", "correct the config in its resource"),
         ("failover.md", "Strimzi's User Operator"),
