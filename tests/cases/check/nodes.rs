@@ -152,6 +152,8 @@ fn features_that_the_source_uses_must_be_enabled_after_an_upgrade() {
 
 fn undo_a_deletion(source: &Tarn, tarn: &Tarn) {
     let tool = Tool(tarn.bootstrap());
+    // A synced group that may have read the records would reject the undo.
+    tool.ok("config m --set mirror.groups.exclude=g --yes");
     let mut client = RawClient::connect(source.port()).unwrap();
     source.cluster().produce_many("used", 1, 10, 100, json!({}));
     tarn.await_caught_up(&source.cluster(), "used", 1, SETTLE_LIMIT);
