@@ -44,8 +44,8 @@ fn cut(line: &str, rows_max: usize) -> String {
     format!("{} ...", &start[..end.unwrap_or(start.len())])
 }
 
-/// The verdict. If it is too long, its longest lines are cut.
-fn verdict_text(verdict: &MirrorVerdict) -> String {
+/// The verdict, and whether it fits. If it is too long, its longest lines are cut.
+fn verdict_text(verdict: &MirrorVerdict) -> (String, bool) {
     let mut shown = verdict.clone();
     shown.deletions.truncate(DELETIONS_MAX);
     let mut text = shown.to_string();
@@ -60,7 +60,7 @@ fn verdict_text(verdict: &MirrorVerdict) -> String {
         };
         *line = cut(line, rows(line) - 1);
     }
-    lines.join("\n") + "\n"
+    (lines.join("\n") + "\n", rows(&text) <= VERDICT_ROWS_MAX)
 }
 
 /// A titled list, and what is shown of each of its lines.
@@ -116,8 +116,7 @@ impl Screen<'_> {
 
     /// The text, and whether it leaves nothing out without saying so.
     fn within(&self, rows_max: usize) -> (String, bool) {
-        let mut text = verdict_text(self.verdict);
-        let mut is_whole = !text.contains(" ...\n");
+        let (mut text, mut is_whole) = verdict_text(self.verdict);
         let (health, totals) = self.totals.split_once('\n').unwrap_or_default();
         text += &format!("\n{}\n", cut(health, 2));
         let mut free = rows_max.saturating_sub(rows(&text));
