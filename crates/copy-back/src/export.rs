@@ -1,6 +1,5 @@
 //! Reads saved records page by page, and writes them as JSON lines or produces them to a topic.
 
-mod loads;
 mod produce;
 mod replayed;
 mod room;
@@ -13,7 +12,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tarn_admin::cluster_plan::{Append, ClusterPlan};
+use tarn_admin::cluster_plan::ClusterPlan;
 use tarn_admin::overlap::{OVERLAP_MAX, overlap};
 use tarn_admin::{Admin, AdminError, Topics, Truncation, Truncations, some_of};
 use tarn_client::Cluster;
@@ -24,8 +23,7 @@ use tarn_records::{
 use tarn_types::NodeId;
 use tarn_wire::messages as m;
 
-use self::loads::{Measured, Sizes};
-use self::produce::{Pass, Producer};
+use self::produce::Producer;
 
 /// The total size of the truncations whose first pages are requested together.
 const READ_AHEAD_BYTES: i64 = 8 << 20;
@@ -58,12 +56,14 @@ pub enum ExportTarget<'a> {
     /// One JSON object for each record, including aborted ones and markers.
     JsonLines(&'a mut (dyn Write + Send)),
     /// The plain and committed records are produced, unless the topic has them already.
-    Topic {
-        /// An existing topic.
-        topic: &'a str,
-        /// Its cluster; `None` for the destination.
-        cluster: Option<Cluster>,
-    },
+    Topic(Box<Replay>),
+}
+
+/// An export to a topic that is planned, and has changed nothing.
+pub struct Replay {
+    producer: Producer,
+    /// `None` if there is no record to produce.
+    pub plan: Option<ClusterPlan>,
 }
 
 /// The result of an export.
@@ -175,46 +175,20 @@ pub async fn check_export_target(
     Ok(())
 }
 
-/// What an export to a topic of the cluster at `address` does. `None` if the list has no record.
-/// `cluster` is `None` for the destination. Fails if the topic is compacted, or if the export would
-/// fill a disk there or exceed the size limit of the topic.
-pub async fn export_plan(
+/// Plans an export to a topic of the cluster at `address`. `cluster` is `None` for the destination.
+/// Fails if the topic is missing or compacted, or if the export would fill a disk there or exceed
+/// the size limit of the topic.
+pub async fn plan_replay(
     admin: &Admin,
-    list: &Truncations,
+    list: &mut Truncations,
     topic: &str,
     cluster: Option<Cluster>,
     address: &str,
-) -> Result<Option<ClusterPlan>, AdminError> {
-    let records: i64 = list.truncations.iter().map(|saved| saved.records).sum();
-    if records == 0 {
-        return Ok(None);
-    }
-    let mut plan = ClusterPlan::new(address);
-    plan.appends.push(Append {
-        topic: topic.to_owned(),
-        records,
-        ..Append::default()
-    });
-    let cluster = cluster.unwrap_or_else(|| admin.cluster().clone());
-    let estimate = Sizes::estimate(&mut plan, admin, list, topic.into(), cluster.clone()).await;
-    if let Some(sizes) = &estimate {
-        sizes.check_policy(topic)?;
-    }
-    // No option overrides a rejection, so an estimate must not cause one.
-    if let Some(mut sizes) = estimate
-        && (sizes.may_grow() || sizes.add_to(&mut plan).await.is_err())
-    {
-        let measured = Box::pin(measure(admin, list, topic, cluster)).await?;
-        sizes.add_measured_to(&mut plan, &measured).await?;
-    }
-    let unchecked = [
-        "the limits of the topic",
-        "whether the topic has the same work in other records. Every group receives the export",
-    ];
-    plan.unchecked.extend(unchecked.map(String::from));
-    let give_up = "press Ctrl-C. The produced records stay, and a new export produces the others";
-    plan.give_up = Some(give_up.to_owned());
-    Ok(Some(plan))
+) -> Result<Box<Replay>, AdminError> {
+    let target = (topic, cluster.unwrap_or_else(|| admin.cluster().clone()));
+    let mut producer = survey(admin, &list.truncations, target, &mut list.problems).await?;
+    let plan = producer.plan(admin, address).await?;
+    Ok(Box::new(Replay { producer, plan }))
 }
 
 /// Reads the `files` once, and returns the producer that knows which of their records the topic
@@ -223,13 +197,12 @@ async fn survey(
     admin: &Admin,
     files: &[Truncation],
     (topic, cluster): (&str, Cluster),
-    next: Pass,
     problems: &mut Vec<String>,
 ) -> Result<Producer, AdminError> {
     let mut producer = Producer::open(cluster, topic.into()).await?;
     let sink = Sink::Producer(&mut producer);
     Export::new(sink, problems).run(admin, files).await?;
-    producer.end_survey(next).await?;
+    producer.search().await?;
     Ok(producer)
 }
 
@@ -241,29 +214,8 @@ pub(crate) async fn count_unreplayed(
 ) -> Result<usize, AdminError> {
     let mut problems = Vec::new();
     let target = (topic, admin.cluster().clone());
-    let producer = survey(admin, files, target, Pass::Send, &mut problems).await?;
+    let producer = survey(admin, files, target, &mut problems).await?;
     Ok(producer.unreplayed.count() + problems.len())
-}
-
-/// Builds the batches of an export, and sends none.
-async fn measure(
-    admin: &Admin,
-    list: &Truncations,
-    topic: &str,
-    cluster: Cluster,
-) -> Result<Measured, AdminError> {
-    let (files, mut problems) = (&list.truncations, Vec::new());
-    let pass = Pass::Measure(BTreeMap::new());
-    let mut producer = survey(admin, files, (topic, cluster), pass, &mut problems).await?;
-    let sink = Sink::Producer(&mut producer);
-    Export::new(sink, &mut problems).run(admin, files).await?;
-    Ok(Measured {
-        additions: match producer.pass {
-            Pass::Measure(additions) => additions,
-            Pass::Survey | Pass::Send => BTreeMap::new(),
-        },
-        is_complete: problems.is_empty(),
-    })
 }
 
 /// Exports the listed records. What cannot be read is skipped: see [`Truncations::outcome`]. Only
@@ -279,9 +231,10 @@ pub async fn export_truncated(
             let export = Export::new(Sink::Lines(out), problems);
             export.run(admin, files).await?
         }
-        ExportTarget::Topic { topic, cluster } => {
-            let target = (topic, cluster.unwrap_or_else(|| admin.cluster().clone()));
-            let mut producer = survey(admin, files, target, Pass::Send, problems).await?;
+        ExportTarget::Topic(replay) => {
+            let mut producer = replay.producer;
+            // Another export can have run since the plan.
+            producer.search().await?;
             let export = Export::new(Sink::Producer(&mut producer), problems);
             let report = export.run(admin, files).await?;
             ExportReport {

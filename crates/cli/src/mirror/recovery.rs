@@ -8,7 +8,7 @@ use std::path::Path;
 use serde_json::json;
 use tarn_admin::{ErrorKind, HistoryQuery, Truncations, VerifyOptions};
 use tarn_copy_back::export::{
-    ExportReport, ExportTarget, check_export_target, export_plan, export_truncated,
+    ExportReport, ExportTarget, check_export_target, export_truncated, plan_replay,
 };
 use tarn_mirror_model::words::count;
 
@@ -233,7 +233,7 @@ impl Session<'_> {
         let config = it.to_command_config.as_deref();
         let client = |bootstrap| properties::target_client(bootstrap, config);
         let cluster = it.to_bootstrap_server.as_deref().map(client).transpose()?;
-        let mut plan = None;
+        let mut replay = None;
         if let Some(topic) = &it.to_topic {
             if it.saved.id.is_empty() {
                 self.leave_out_earlier_failovers(&mut list).await?;
@@ -241,10 +241,10 @@ impl Session<'_> {
             let selection = it.saved.topics.resolve()?;
             self.step(check_export_target(&self.admin, &list, &selection, topic))
                 .await?;
-            let planning = export_plan(&self.admin, &list, topic, cluster.clone(), address);
-            plan = within(self.timeout, planning).await?;
+            let planning = plan_replay(&self.admin, &mut list, topic, cluster, address);
+            replay = Some(within(self.timeout, planning).await?);
         }
-        let plan = console.record_plan(plan);
+        let plan = console.record_plan(replay.as_mut().and_then(|it| it.plan.take()));
         if it.dry_run {
             console.dry_run(&list, &(self.saved_text("Export", &list) + &plan));
             return Ok(list.outcome()?);
@@ -260,8 +260,8 @@ impl Session<'_> {
             Some(path) => Box::new(create_private(path)?),
             None => Box::new(io::stdout()),
         });
-        let target = match &it.to_topic {
-            Some(topic) => ExportTarget::Topic { topic, cluster },
+        let target = match replay {
+            Some(replay) => ExportTarget::Topic(replay),
             None => ExportTarget::JsonLines(&mut out),
         };
         let export = export_truncated(&self.admin, &mut list, target);

@@ -122,6 +122,7 @@ settle
 run salvage m t
 print truncated export m t --to-topic t --dry-run
 print truncated export m t --to-topic t --to-bootstrap-server $A
+print-json truncated export m t --to-topic t
 print truncated export m t --to-topic absent --dry-run
 A delete gone
 settle
@@ -131,23 +132,25 @@ print undo m gone --full --dry-run
 #[test]
 fn an_undo_and_an_export_state_their_space_and_time() {
     judge_script(COPIES, |printed| {
-        let [preview, export, absent, undo] = printed else {
+        let [preview, export, replay, absent, undo] = printed else {
             panic!("{printed:?}");
         };
         let needs = ["Space: about ", "Time: about "];
         assert_plan(undo, Stream::Output, &needs);
         assert_plan(preview, Stream::Output, &needs);
         assert_plan(export, Stream::Error, &needs);
-        for output in [undo, preview, export] {
+        // The run for the JSON follows that for the text, and has nothing left to produce.
+        assert_eq!(plan_of(export), Value::Null);
+        for output in [undo, preview, replay] {
             let plan = plan_of(output);
             // A batch has a header of 61 bytes.
             assert!(plan["space"]["bytes"].as_i64() > Some(61), "{plan}");
             assert_eq!(plan["time"]["seconds"], 1);
             assert!(!plan["unchecked"].to_string().contains("disk"), "{plan}");
         }
-        let unknown = ["Not checked: the free disk space", "absent does not exist"];
-        assert_plan(absent, Stream::Output, &unknown);
-        assert_eq!(plan_of(absent)["space"], Value::Null);
+        let text = &absent.text;
+        assert!(text.starts_with("exit code 1"), "{text}");
+        assert!(text.contains("tarn topic create absent"), "{text}");
     });
 }
 

@@ -156,7 +156,7 @@ impl Limits {
     }
 
     /// A batch must also fit into one segment.
-    fn batch_bytes_max(&self) -> i64 {
+    pub(crate) fn batch_bytes_max(&self) -> i64 {
         value_of(self.message_bytes).min(value_of(self.segment_bytes))
     }
 

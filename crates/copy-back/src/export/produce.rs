@@ -1,7 +1,8 @@
 //! Produces exported records to a topic in order, one batch at a time, with acks=all.
 //!
-//! 1. Find the leaders of the topic, which must exist and must not be compacted.
-//! 2. Read the saved records once, and find those that the topic lacks (`replayed.rs`).
+//! 1. Check that the topic exists and is not compacted.
+//! 2. Read the saved records once, measure their batches, and find the records that the topic lacks
+//!    (`replayed.rs`). The plan ends here.
 //! 3. Collect such records of one truncation into a batch.
 //! 4. Stop if the batch could fill a disk of the target, or exceed its size limit (`room.rs`).
 //! 5. Send the batch with one sequence number until it is acknowledged, and continue with step 3.
@@ -12,43 +13,52 @@
 //! Guards M-44.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use tarn_admin::{AdminError, Truncation};
-use tarn_client::{Cluster, MetadataTopics};
-use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_admin::brokers::{Brokers, Key};
+use tarn_admin::cluster_plan::{Append, ClusterPlan};
+use tarn_admin::{Admin, AdminError, Truncation};
+use tarn_client::Cluster;
 use tarn_mirror_model::words::count;
 use tarn_records::{BatchBuilder, BatchHeader, Header, Record};
-use tarn_types::NodeId;
-use tarn_wire::{ErrorCode, Str, Uuid};
+use tarn_wire::{Str, Uuid};
 
 use super::replayed::{ORIGIN_HEADER, Unreplayed};
 use super::room::Room;
 use crate::copy::addition::Addition;
 use crate::copy::disks::DiskGuard;
+use crate::copy::records;
+use crate::copy::space::{self, Load};
 
 /// The upper half of the producer IDs of a replay: "tarp" in ASCII.
 const PRODUCER_MARK: i64 = 0x7461_7270;
-/// A batch of several records ends before it is larger than about this.
-const BATCH_BYTES: usize = 256 << 10;
-/// How long one batch of an export is tried.
-const DELIVERY_TIME_MAX: Duration = Duration::from_secs(60);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A batch of several records is at most this large, and within the limit of its topic.
+const BATCH_BYTES: i64 = 256 << 10;
+/// An upper bound of the lengths and deltas of a record, and of the frame of a codec.
+const RECORD_OVERHEAD_BYTES: usize = 128;
+/// An upper bound of the two lengths of a header.
+const HEADER_OVERHEAD_BYTES: usize = 10;
+
+const UNCHECKED: [&str; 2] = [
+    "the limits of the topic",
+    "whether the topic has the same work in other records. Every group receives the export",
+];
+const GIVE_UP: &str =
+    "press Ctrl-C. The produced records stay, and a new export produces the others";
 
 pub(super) struct Producer {
-    cluster: Cluster,
     topic: Str,
-    leaders: BTreeMap<i32, NodeId>,
-    /// As they were at first, so that the records of one partition stay together.
-    partitions: i32,
     batch: BatchBuilder,
     disks: DiskGuard,
     room: Room,
     id: i64,
     /// The next sequence number of each partition.
     sequences: BTreeMap<i32, i32>,
-    pub(super) pass: Pass,
+    /// Until the first search, it notes the records that it gets, and sends none.
+    is_surveying: bool,
+    /// The batches of all saved records.
+    surveyed: BTreeMap<Key, Addition>,
     pub(super) unreplayed: Unreplayed,
     /// Records that were acknowledged.
     pub(super) produced: usize,
@@ -56,35 +66,20 @@ pub(super) struct Producer {
     pub(super) present: usize,
 }
 
-/// What a [`Producer`] does with the records that it gets.
-pub(super) enum Pass {
-    /// It notes their origins.
-    Survey,
-    /// It builds the batches, and notes their size for each partition.
-    Measure(BTreeMap<i32, Addition>),
-    Send,
-}
-
 impl Producer {
     /// The topic must exist, and must not be compacted.
     pub(super) async fn open(cluster: Cluster, topic: Str) -> Result<Producer, AdminError> {
-        let rejected = |e| AdminError::Failed(format!("Cannot produce to topic {topic}: {e}"));
-        let leaders = leaders(&cluster, &topic).await.map_err(rejected)?;
-        let keys = Vec::from_iter(leaders.keys().map(|index| (topic.clone(), *index)));
-        let disks = DiskGuard::new(cluster.clone(), keys);
-        let room = Room::open(cluster.clone(), &topic).await;
-        room.check_policy(&topic)?;
+        let room = Room::open(cluster.clone(), &topic).await?;
+        let keys = Vec::from_iter((0..room.info.partitions).map(|index| (topic.clone(), index)));
         Ok(Producer {
-            cluster,
             topic,
-            partitions: leaders.len() as i32,
-            leaders,
             batch: BatchBuilder::new(),
-            disks,
+            disks: DiskGuard::new(cluster, keys),
             room,
             id: (PRODUCER_MARK << 32) | i64::from(tarn_records::crc32c(&Uuid::random().0)),
             sequences: BTreeMap::new(),
-            pass: Pass::Survey,
+            is_surveying: true,
+            surveyed: BTreeMap::new(),
             unreplayed: Unreplayed::default(),
             produced: 0,
             present: 0,
@@ -92,9 +87,53 @@ impl Producer {
     }
 
     /// Ends the survey with a search of the topic, which needs READ on it.
-    pub(super) async fn end_survey(&mut self, next: Pass) -> Result<(), AdminError> {
-        self.pass = next;
+    pub(super) async fn search(&mut self) -> Result<(), AdminError> {
+        self.is_surveying = false;
         self.unreplayed.search(&self.room.target).await
+    }
+
+    /// What remains to be produced to the cluster at `address`. Fails if that does not fit.
+    pub(super) async fn plan(
+        &mut self,
+        admin: &Admin,
+        address: &str,
+    ) -> Result<Option<ClusterPlan>, AdminError> {
+        let mut loads = Vec::new();
+        for (key, all) in &self.surveyed {
+            let records = self.unreplayed.count_in(key) as i64;
+            let mut addition = *all;
+            if records < all.records {
+                addition.records = records;
+                addition.record_bytes = all.record_bytes / all.records * records;
+            }
+            loads.extend((records > 0).then(|| Load {
+                key: key.clone(),
+                addition,
+                can_reject: true,
+                limits: self.room.limits,
+                replicas: self.room.info.replicas,
+            }));
+        }
+        if loads.is_empty() {
+            return Ok(None);
+        }
+        self.room.require(&loads).await?;
+        let mut plan = ClusterPlan::new(address);
+        plan.appends.push(Append {
+            topic: self.topic.to_string(),
+            records: loads.iter().map(|load| load.addition.records).sum(),
+            ..Append::default()
+        });
+        let tarn = Brokers::new("Tarn", admin.cluster().clone(), Vec::new(), Duration::ZERO);
+        space::add_to(&mut plan, &loads, 1, &tarn, &self.room.target).await?;
+        plan.unchecked.extend(UNCHECKED.map(String::from));
+        plan.give_up = Some(GIVE_UP.to_owned());
+        Ok(Some(plan))
+    }
+
+    fn key_of(&self, saved: &Truncation) -> Key {
+        let index = saved.partition % self.room.info.partitions;
+        (self.topic.clone(), index)
     }
 
     /// [`Producer::flush`] must follow the last record of a truncation.
@@ -110,12 +149,11 @@ impl Producer {
             record.offset, header.leader_epoch
         );
         let origin = Bytes::from(origin);
-        let key = (self.topic.clone(), partition % self.partitions);
-        if matches!(self.pass, Pass::Survey) {
-            self.unreplayed.add(key, origin, record.timestamp);
-            return Ok(());
-        }
-        if !self.unreplayed.contains(&key, &origin) {
+        let key = self.key_of(saved);
+        if self.is_surveying {
+            self.unreplayed
+                .add(key.clone(), origin.clone(), record.timestamp);
+        } else if !self.unreplayed.contains(&key, &origin) {
             self.present += 1;
             return Ok(());
         }
@@ -123,9 +161,8 @@ impl Producer {
             key: ORIGIN_HEADER.into(),
             value: Some(origin),
         });
-        let values = record.headers.iter().map(|it| &it.value);
-        let parts = values.chain([&record.key, &record.value]).flatten();
-        if self.batch.size() + parts.map(|it| it.len()).sum::<usize>() > BATCH_BYTES {
+        let bytes_max = BATCH_BYTES.min(self.room.limits.batch_bytes_max());
+        if (self.batch.size() + size_max(&record)) as i64 > bytes_max {
             self.flush(saved).await?;
         }
         if self.batch.is_empty() {
@@ -148,55 +185,38 @@ impl Producer {
             return Ok(());
         }
         let batch = std::mem::replace(&mut self.batch, BatchBuilder::new());
-        let index = saved.partition % self.partitions;
+        let key = self.key_of(saved);
         let bytes = Bytes::from(batch.build().map_err(AdminError::failed)?);
-        if let Pass::Measure(sizes) = &mut self.pass {
-            let addition = sizes.entry(index).or_default();
+        if self.is_surveying {
+            let addition = self.surveyed.entry(key).or_default();
             addition.records += batch.len() as i64;
             addition.record_bytes += bytes.len() as i64;
             return Ok(());
         }
-        self.admit(index, &batch, bytes.len()).await.map_err(|error| {
-            AdminError::NotReached(format!(
-                "{error}. The export has produced {}. The produced records stay, and a new export \
-                 produces the others",
-                count(self.produced, "record")
-            ))
-        })?;
-        let deadline = Instant::now() + DELIVERY_TIME_MAX;
-        while let Err(why) = self.attempt(index, &bytes).await {
-            if !why.is_retriable() || Instant::now() >= deadline {
-                return Err(AdminError::failed(format!(
-                    "Cannot produce truncation {} to {}-{index} after {} in all: {why}",
-                    saved.id,
-                    self.topic,
-                    count(self.produced, "record")
-                )));
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-            if let Ok(fresh) = leaders(&self.cluster, &self.topic).await {
-                self.leaders = fresh;
-            }
-        }
-        let sequence = self.sequences.entry(index).or_default();
+        let produced = count(self.produced, "record");
+        let stopped = |error: AdminError| {
+            format!(
+                "{error}. The export has produced {produced}. The produced records stay, and a \
+                 new export produces the others"
+            )
+        };
+        let admitted = self
+            .admit(&key, batch.len() as i32, bytes.len() as i64)
+            .await;
+        admitted.map_err(|error| AdminError::NotReached(stopped(error)))?;
+        let (target, request) = (&self.room.target, BTreeMap::from([(key.clone(), bytes)]));
+        let sent = target.retrying(|| records::produce(target, &request)).await;
+        sent.map_err(|error| AdminError::Failed(stopped(error)))?;
+        let sequence = self.sequences.entry(key.1).or_default();
         *sequence = sequence.wrapping_add(batch.len() as i32) & i32::MAX;
         self.produced += batch.len();
         Ok(())
     }
 
-    /// Fails if the batch, which has so many bytes, could fill a disk or exceed the size limit.
-    async fn admit(
-        &mut self,
-        index: i32,
-        batch: &BatchBuilder,
-        bytes: usize,
-    ) -> Result<(), AdminError> {
-        let key = (self.topic.clone(), index);
-        // If the configs of the topic are unknown, the target may store the batch uncompressed.
-        let disk_bytes = bytes.max(batch.size());
-        self.disks.admit(&[&key], disk_bytes as i64).await?;
-        let taken = self.room.take(&key, batch.len() as i32, bytes as i64);
-        let Some(shortage) = taken.await? else {
+    /// Fails if a batch could fill a disk or exceed the size limit.
+    async fn admit(&mut self, key: &Key, records: i32, bytes: i64) -> Result<(), AdminError> {
+        self.disks.admit(&[key], bytes).await?;
+        let Some(shortage) = self.room.take(key, records, bytes).await? else {
             return Ok(());
         };
         let target = &self.room.target;
@@ -206,45 +226,12 @@ impl Producer {
             shortage.commands(target, shortage.needed_bytes)
         )))
     }
-
-    async fn attempt(&self, index: i32, batch: &Bytes) -> Result<(), AdminError> {
-        let leader = self.leaders.get(&index).copied().unwrap_or(NodeId::NONE);
-        let key = (self.topic.clone(), index);
-        let broker = self.cluster.broker(leader).await?;
-        let mut results = broker.produce(&[(key.clone(), batch.clone())]).await?;
-        match results.remove(&key) {
-            Some(Ok(_)) => Ok(()),
-            Some(Err(error)) => Err(AdminError::Rejected {
-                code: error.code,
-                message: error.to_string(),
-                exception: None,
-            }),
-            None => Err(AdminError::Retriable(
-                "the response omits the partition".into(),
-            )),
-        }
-    }
 }
 
-/// The leader of each partition; never empty.
-async fn leaders(cluster: &Cluster, topic: &Str) -> Result<BTreeMap<i32, NodeId>, AdminError> {
-    let response = cluster
-        .metadata(&MetadataTopics::Names(vec![topic.clone()]))
-        .await?;
-    let omitted = || AdminError::failed("the metadata response omits it");
-    let found = response.topics.first().ok_or_else(omitted)?;
-    if found.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0 {
-        let create = Command::new(Subcommand::CreateTopic).on_topics([topic.as_str()]);
-        return Err(AdminError::failed(format!(
-            "it does not exist. Create it on that cluster first: {}",
-            create.full_line()
-        )));
-    }
-    if found.partitions.is_empty() {
-        return Err(AdminError::failed(ErrorCode(found.error_code).message()));
-    }
-    let partitions = found.partitions.iter();
-    Ok(partitions
-        .map(|it| (it.partition_index, NodeId(it.leader_id)))
-        .collect())
+/// An upper bound of what the record adds to a batch.
+fn size_max(record: &Record) -> usize {
+    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+    let headers = record.headers.iter();
+    let headers = headers.map(|it| it.key.len() + length(&it.value) + HEADER_OVERHEAD_BYTES);
+    length(&record.key) + length(&record.value) + headers.sum::<usize>() + RECORD_OVERHEAD_BYTES
 }

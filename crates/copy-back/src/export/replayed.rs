@@ -22,6 +22,8 @@ pub(super) const ORIGIN_HEADER: &str = "tarn.cut.origin";
 struct Wanted {
     origins: HashSet<Bytes>,
     oldest_ms: i64,
+    /// The log end of the last search.
+    searched_to: Option<i64>,
 }
 
 /// The saved records that a topic is not known to have.
@@ -33,6 +35,7 @@ impl Unreplayed {
         let wanted = self.0.entry(key).or_insert_with(|| Wanted {
             origins: HashSet::new(),
             oldest_ms: timestamp,
+            searched_to: None,
         });
         wanted.origins.insert(origin);
         wanted.oldest_ms = wanted.oldest_ms.min(timestamp);
@@ -48,7 +51,11 @@ impl Unreplayed {
         self.0.values().map(|wanted| wanted.origins.len()).sum()
     }
 
-    /// Removes the records that the `target` has.
+    pub(super) fn count_in(&self, key: &Key) -> usize {
+        self.0.get(key).map_or(0, |wanted| wanted.origins.len())
+    }
+
+    /// Removes the records that the `target` has. A later search reads only what is new.
     pub(super) async fn search(&mut self, target: &Brokers) -> Result<()> {
         let mut searches = Vec::new();
         for (key, wanted) in &mut self.0 {
@@ -63,9 +70,10 @@ impl Wanted {
         let keys = std::slice::from_ref(key);
         let end = target.offsets(keys, Bound::HighWatermark).await?[0];
         let by_time = || records::search_by_time(target, key, self.oldest_ms);
-        let start = match self.oldest_ms {
-            ..0 => 0,
-            _ => target.retrying(by_time).await?.map_or(end, |found| found.0),
+        let start = match self.searched_to {
+            Some(offset) => offset,
+            None if self.oldest_ms < 0 => 0,
+            None => target.retrying(by_time).await?.map_or(end, |found| found.0),
         };
         let mut outcome = Ok(());
         let visit = |batch: &Batch| {
@@ -74,6 +82,7 @@ impl Wanted {
             }
         };
         records::scan(target, key, start..end, visit).await?;
+        self.searched_to = Some(end);
         outcome.map_err(|error| records::unreadable(key, error))
     }
 

@@ -7,60 +7,73 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tarn_admin::AdminError;
-use tarn_admin::brokers::{Brokers, Key, Result};
+use tarn_admin::brokers::{Brokers, Key, Result, TopicInfo};
 use tarn_client::{Bound, Cluster};
-use tarn_wire::{ErrorCode, Str};
+use tarn_mirror_model::remedy::{Command, Subcommand};
+use tarn_wire::Str;
 
 use crate::copy::limits::Limits;
 use crate::copy::size_meter::{Protected, Shortage, SizeMeter};
+use crate::copy::space::{Load, reject_if_any};
 use crate::copy::{configs, groups, records};
 
-const RETRY_LIMIT: Duration = Duration::from_secs(5);
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The topic of an export.
 pub(super) struct Room {
     pub(super) target: Brokers,
+    /// As it was at first, so that the records of one partition stay together.
+    pub(super) info: TopicInfo,
     pub(super) limits: Limits,
-    /// Why the configs of the topic are unknown.
-    unreadable: Option<String>,
     /// The offsets of the groups, once they are read.
     committed: Option<Vec<(Key, i64)>>,
     meters: BTreeMap<Key, SizeMeter>,
 }
 
 impl Room {
-    /// Without the configs of the topic, it knows no limit.
-    pub(super) async fn open(cluster: Cluster, topic: &Str) -> Room {
+    /// Fails unless the topic exists, and is known to keep every record of a key.
+    pub(super) async fn open(cluster: Cluster, topic: &Str) -> Result<Room> {
         let target = Brokers::new("the target", cluster, vec![topic.clone()], RETRY_LIMIT);
-        // A missing topic is left out, because the request for its configs would be retried.
-        let names = target.metadata().await.map(|it| it.into_keys().collect());
-        let names = names.unwrap_or_else(|_| vec![topic.clone()]);
-        let (configs, unreadable) = match configs::read(&target, names).await {
-            Ok(mut found) => (found.remove(topic), None),
-            Err(error) => (None, Some(error.to_string())),
+        let found = target.metadata().await?.remove(topic);
+        let Some(info) = found.filter(|info| info.partitions > 0) else {
+            let create = Command::new(Subcommand::CreateTopic).on_topics([topic.as_str()]);
+            return Err(AdminError::failed(format!(
+                "Topic {topic} does not exist. Create it on that cluster first: {}",
+                create.full_line()
+            )));
         };
-        Room {
+        let mut configs = configs::read(&target, vec![topic.clone()]).await?;
+        let omitted = || target.omitted(&(topic.clone(), 0));
+        let limits = Limits::of(&configs.remove(topic).ok_or_else(omitted)?);
+        if limits.compacts {
+            return Err(AdminError::Precondition(format!(
+                "Nothing was produced to topic {topic}, because it is compacted, so the saved \
+                 values would replace newer ones. Export them to a file, or to a topic that is \
+                 not compacted"
+            )));
+        }
+        Ok(Room {
             target,
-            limits: Limits::of(&configs.unwrap_or_default()),
-            unreadable,
+            info,
+            limits,
             committed: None,
             meters: BTreeMap::new(),
-        }
+        })
     }
 
-    /// Fails unless the topic is known to keep every record of a key.
-    pub(super) fn check_policy(&self, topic: &str) -> Result<()> {
-        let reason = match &self.unreadable {
-            Some(error) => {
-                format!("its cleanup.policy cannot be read ({error}). If it is compacted,")
-            }
-            None if self.limits.compacts => "it is compacted, so".to_owned(),
-            None => return Ok(()),
+    /// Fails if the `loads` would exceed the size limit.
+    pub(super) async fn require(&mut self, loads: &[Load]) -> Result<()> {
+        let mut shortages = Vec::new();
+        for load in loads {
+            shortages.extend(self.take(&load.key, 0, load.addition.bytes()).await?);
+        }
+        self.meters.clear();
+        let Some(largest) = shortages.iter().max_by_key(|it| it.needed_bytes) else {
+            return Ok(());
         };
-        Err(AdminError::Precondition(format!(
-            "Nothing was produced to topic {topic}, because {reason} the saved values would \
-             replace newer ones. Export them to a file, or to a topic that is not compacted"
-        )))
+        let summary = "retention.bytes can delete exported records, or a group's unread ones";
+        let finding = largest.sentence(&self.target);
+        reject_if_any(summary, &[finding], &[largest.commands(&self.target, 0)])
     }
 
     /// `None` if the addition fits. It then counts as appended.
@@ -87,25 +100,10 @@ impl Room {
             Some(meter) => meter,
             None => SizeMeter::new(key.clone(), self.protected(key, end).await?),
         };
-        let shortage = match meter.shortage(&self.target, end, limit, bytes).await {
-            // An export needs no permission to read its topic.
-            Err(AdminError::Rejected {
-                code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
-                ..
-            }) => {
-                self.limits.size = None;
-                None
-            }
-            outcome => outcome?,
-        };
+        let shortage = meter.shortage(&self.target, end, limit, bytes).await?;
         meter.count(records, bytes);
         self.meters.insert(key.clone(), meter);
         Ok(shortage)
-    }
-
-    /// Forgets what has been counted.
-    pub(super) fn reset(&mut self) {
-        self.meters.clear();
     }
 
     /// A group that retention has passed needs nothing. If the groups are unknown, any may lag.
