@@ -239,11 +239,11 @@ fn a_dry_run_names_the_missing_permissions(kafka: &Kafka, tarn: &Tarn, listener:
     let first = (topic.as_str(), 0);
     mirror_and_fail_over(&target, tarn, &topic, 1);
     dr.produce_many(&topic, 1, 5, 10, json!({}));
-    for (group, offset_on_tarn) in [("moved", 12), ("idle", 10)] {
+    for (group, offset_on_tarn) in [("moved", 12), ("idle", 10), ("unused", 10)] {
         commit(&target, group, first, 10);
         commit(&dr, group, first, offset_on_tarn);
     }
-    // The failback tries to renew the offsets of a group that has had a member on Tarn.
+    // A group that has had a member on Tarn can read on until the cutover.
     drop(member(&tarn.bootstrap(), "idle", &topic));
     add_second_partition(&dr, &topic);
 
@@ -256,18 +256,20 @@ fn a_dry_run_names_the_missing_permissions(kafka: &Kafka, tarn: &Tarn, listener:
     grant(&mut admin, "limited", &reading);
     await_acls(kafka.port(), "limited", 2);
     let arguments = format!("{topic} {}", as_user(tarn, "limited", listener));
-    let missing = format!("WRITE on topic {topic}, ALTER on topic {topic}, READ on group moved");
+    let missing = format!(
+        "WRITE on topic {topic}, ALTER on topic {topic}, READ on group idle, READ on group moved. "
+    );
     rejected(tarn, &format!("{arguments} --dry-run"), 1, &missing);
 
     let writing = [
         format!("allow all topic {topic}"),
         "allow read group moved".to_owned(),
+        "allow read group idle".to_owned(),
     ];
     grant(&mut admin, "limited", &writing);
-    await_acls(kafka.port(), "limited", 4);
+    await_acls(kafka.port(), "limited", 5);
     let output = run_mirror(&tarn.bootstrap(), &failback_line(&arguments));
     assert_eq!(output.code, 0, "{output:?}");
-    assert!(output.stderr.contains("READ on group idle"), "{output:?}");
     assert_eq!(committed(&target, "moved", first), 12);
 }
 

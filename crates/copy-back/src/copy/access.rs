@@ -20,7 +20,7 @@ const DESCRIBE_GROUPS_VERSIONS: VersionRange = VersionRange::new(3..=5);
 
 /// What the principal may do with one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
+enum Access {
     Unknown,
     /// It may not even describe the resource.
     Hidden,
@@ -38,7 +38,7 @@ impl Access {
         }
     }
 
-    pub(crate) fn denies(self, operation: Operation) -> bool {
+    fn denies(self, operation: Operation) -> bool {
         match self {
             Access::Unknown => false,
             Access::Hidden => true,
@@ -157,7 +157,7 @@ fn denied(
 }
 
 /// Asks for the authorized operations of topics, and creates none of them.
-pub(crate) fn access_request(names: impl Iterator<Item = Str>) -> MetadataRequest {
+fn access_request(names: impl Iterator<Item = Str>) -> MetadataRequest {
     let requested = |name: Str| MetadataRequestTopic {
         name: Some(name),
         ..Default::default()
@@ -171,7 +171,7 @@ pub(crate) fn access_request(names: impl Iterator<Item = Str>) -> MetadataReques
 }
 
 /// Kafka also reports the operations of a topic that does not exist yet.
-pub(crate) async fn topic_access<'a>(
+async fn topic_access<'a>(
     brokers: &Brokers,
     names: impl IntoIterator<Item = &'a Str>,
 ) -> BTreeMap<Str, Access> {
@@ -188,7 +188,7 @@ pub(crate) async fn topic_access<'a>(
 
 /// Sends the groups to every broker, and each reports those that it coordinates. FindCoordinator
 /// would make a new Kafka cluster create its offsets topic.
-pub(crate) async fn group_access(brokers: &Brokers, ids: &[Str]) -> Result<BTreeMap<Str, Access>> {
+async fn group_access(brokers: &Brokers, ids: &[Str]) -> Result<BTreeMap<Str, Access>> {
     let mut requests = Vec::new();
     for broker in brokers.cluster.view().brokers.into_keys() {
         for ids in ids.chunks(RESOURCES_PER_REQUEST_MAX) {

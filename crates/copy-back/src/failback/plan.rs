@@ -29,8 +29,7 @@ use crate::copy::groups::Groups;
 use crate::copy::target::{self, Comparison, Topic};
 use crate::copy::{configs, definitions};
 use crate::failback::checkpoint::Checkpoint;
-use crate::failback::checks::permissions::PermissionCheck;
-use crate::failback::checks::{choices, limits};
+use crate::failback::checks::{choices, limits, permissions};
 use crate::failback::context::{Context, Failback, Leftover, PlannedEnds, Transfer, checkpoints};
 use crate::failback::options::FailbackOptions;
 use crate::failback::padding::keeping;
@@ -99,6 +98,7 @@ pub async fn plan<'a>(
         context.report.cut_over = copy.topics.iter().all(is_cut_over);
         context.forecast_resumption(copy).await;
         Box::pin(context.announce(copy)).await;
+        Box::pin(permissions::check(&context, copy)).await?;
     }
     Ok(Failback {
         context,
@@ -310,7 +310,7 @@ impl Context<'_> {
         Ok(copy)
     }
 
-    /// Fails if Kafka would reject the creation of a topic, or deny a request of the run.
+    /// Fails if Kafka would reject the creation of a topic.
     async fn check_kafka_accepts(&self, copy: &Transfer) -> Result<()> {
         let topics = &copy.known.topics;
         target::validate_creation(&copy.kafka, topics).await?;
@@ -326,8 +326,7 @@ impl Context<'_> {
                 some_of(&unknown)
             ));
         }
-        let context = self;
-        PermissionCheck { context, copy }.run().await
+        Ok(())
     }
 
     /// Also reports the size up to which batches are merged.

@@ -120,7 +120,7 @@ impl ListedGroups {
         // Members keep the offsets from expiring, and may have committed later ones by now.
         if renews_unchanged && !self.has_members_on_kafka(group) {
             let renewal = commit_with_retention(kafka, group, &changes.unchanged, retention).await;
-            // A failback needs no permission on a group that does not move. The plan has warned.
+            // The plan has not checked a group that has had its first member on Tarn since.
             if let Err(error) = renewal
                 && !error.is_denial()
             {
