@@ -88,7 +88,7 @@ pub struct FailbackState {
     pub claimed_phase: Option<FailbackPhase>,
     /// Whether the topic still accepts writes.
     pub cutover: Cutover,
-    /// When it entered the phase, in epoch milliseconds.
+    /// When it entered the phase, or when a failover reverted its cutover, in epoch milliseconds.
     pub since_ms: i64,
     /// The only run that may write to Kafka; zero if there is none.
     pub run: Uuid,

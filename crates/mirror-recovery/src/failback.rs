@@ -109,6 +109,8 @@ impl Failbacks {
             .flat_map(|(name, _)| drill::list(image, name));
         let drills = BTreeSet::from_iter(drills.map(|drill| &drill.topic.name));
         let hold_ms = self.broker.replicas.tombstone_hold_ms(image, mirror);
+        let new = new_topics::list(image, mirror);
+        let new = BTreeSet::from_iter(new.into_iter().map(|topic| &topic.name));
         let mut topics = Vec::new();
         for name in image.topics().iter().map(|topic| &topic.name) {
             let member = image.membership(name);
@@ -130,6 +132,8 @@ impl Failbacks {
                     cutover: state.cutover as i8,
                     name: name.clone(),
                     is_member: member.is_some(),
+                    is_new: new.contains(name),
+                    since_ms: state.since_ms,
                     phase: state.run_phase() as i8,
                     keeps_offsets: state.keeps_offsets,
                     tombstone_hold_ms: if member.is_some() { hold_ms } else { 0 },

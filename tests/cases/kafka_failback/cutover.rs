@@ -143,6 +143,8 @@ fn every_record_returns_if_kafka_fails_again_between_the_cutover_and_the_truncat
     let replay = answer(&tarn, &report, &format!("--to-topic {deposits}"));
     assert_eq!(replay["exported"], 3);
     bank.book(&dr);
+    let tables = &report["choices"][1]["answers"][0];
+    assert_eq!(tables["option"], "--reconcile-tables", "{report}");
     run(&tarn, &format!("{line} --reconcile-tables"));
 
     bank.book(&production);

@@ -140,7 +140,7 @@ fn the_command_follows_producers_and_waits_for_consumers() {
         "load_start",
         json!({"name": topic, "topics": [topic], "rate": 500}),
     );
-    let mut running = start_failback(&tarn, "--all --quiet-period 1s");
+    let mut running = start_failback(&tarn, "--all --quiet-period 1s --timeout 20s");
     await_end(&target, &topic, 1000);
     dr.call("load_stop", json!({"name": topic}));
     await_end(&target, &topic, dr.end_offset(&topic, 0));
@@ -150,6 +150,8 @@ fn the_command_follows_producers_and_waits_for_consumers() {
     assert!(running.output().contains("have members on Kafka"));
     let [here, there] = [&dr, &target].map(|it| read(it, &topic, 0, false));
     assert_same_content(&content(&there, 0), &content(&here, 0), &topic);
+    // The member has prevented the cutover.
+    dr.produce_many(&topic, 1, 1, 20, json!({}));
 
     drop(on_kafka);
     assert_eq!(failback(&tarn, "--all")["verified"], true);

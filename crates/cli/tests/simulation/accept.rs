@@ -3,10 +3,10 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tarn_model::incident::{PRINTED_FILE, Plan, Printed, SCRIPT_FILE, Shape, Step};
 
-use crate::{child, judge_script, judge_script_on, steps_of};
+use crate::{child, document, judge_script, judge_script_on, steps_of};
 
 const CREATE: &str = "
 run create m --config-file mirror.properties
@@ -27,11 +27,6 @@ fn assert_prints(printed: &Printed, parts: &[&str]) {
     for part in parts {
         assert!(printed.text.contains(part), "{part}: {}", printed.text);
     }
-}
-
-fn document(printed: &Printed) -> Value {
-    let output: Value = serde_json::from_str(&printed.json).unwrap();
-    output["stdout"].clone()
 }
 
 /// The `field` of each deletion in a status.

@@ -4,12 +4,7 @@
 use serde_json::{Value, json};
 use tarn_model::incident::Printed;
 
-use crate::judge_script;
-
-fn document(printed: &Printed) -> Value {
-    let mut output: Value = serde_json::from_str(&printed.json).unwrap();
-    output["stdout"].take()
-}
+use crate::{document, judge_script};
 
 /// The kind and the names of each open choice of a rejected failback.
 #[track_caller]
@@ -20,10 +15,11 @@ pub(crate) fn choices(printed: &Printed) -> Value {
     Value::from_iter(open.map(|choice| json!([choice["kind"], choice["names"]])))
 }
 
-/// The option of each answer to the first choice, or else its command.
-fn answers(printed: &Printed) -> Value {
+/// The option of each answer to the last choice, or else its command.
+pub(crate) fn answers(printed: &Printed) -> Value {
     let document = document(printed);
-    let answers = document["choices"][0]["answers"].as_array().unwrap().iter();
+    let last = document["choices"].as_array().unwrap().last().unwrap();
+    let answers = last["answers"].as_array().unwrap().iter();
     Value::from_iter(answers.map(|answer| match answer["option"].is_null() {
         true => answer["command"].clone(),
         false => answer["option"].clone(),
@@ -210,6 +206,44 @@ fn a_new_topic_is_appended_to_kafkas_topic_of_that_name() {
     judge_script(script, |printed| {
         assert_eq!(choices(&printed[0]), json!([["newTopics", ["refunds"]]]));
     });
+}
+
+/// `local` was on Tarn before the failover. `empty` was created since, and has no record.
+#[test]
+fn all_new_topics_are_only_those_that_were_created_during_the_outage() {
+    let script = "
+        run create m --config-file mirror.properties
+        run add m t
+        B create local
+        B write local 0
+        settle
+        run failover m --all --consistent=false --yes
+        B create empty
+        print-json failback m --all --copy-new-topics --yes
+        expect-read-only empty
+        B write local 0";
+    judge_script(script, |printed| {
+        assert_eq!(document(&printed[0])["newTopics"], json!(["empty"]));
+    });
+}
+
+/// Each record fits into the topic's limit, but two do not.
+#[test]
+fn a_replay_merges_no_batch_beyond_the_limit_of_its_topic() {
+    let script = format!(
+        "run create m --config-file mirror.properties
+        A limit-batch t 1000
+        run add m t
+        settle
+        run failover m --all --consistent=false --yes
+        A write-padded t 600
+        A write-padded t 600
+        settle
+        run salvage m t
+        run {REPLAY}
+        B expect-ids t 1 2"
+    );
+    judge_script(&script, |_| {});
 }
 
 #[test]

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use tarn_model::incident::{Printed, Shape};
 
-use crate::choices::choices;
-use crate::{judge_script, judge_script_on};
+use crate::choices::{answers, choices};
+use crate::{document, judge_script, judge_script_on};
 
 /// Both topics get a record before the failover, and one after it. The group `g` reads them all.
 const FAILED_OVER: &str = "
@@ -21,11 +21,6 @@ B write t 0
 B write table 1
 B commit 100
 ";
-
-fn document(printed: &Printed) -> Value {
-    let mut output: Value = serde_json::from_str(&printed.json).unwrap();
-    output["stdout"].take()
-}
 
 fn verdict(status: &Printed) -> Value {
     document(status)["mirrors"][0]["verdict"].take()
@@ -135,6 +130,28 @@ fn what_kafka_has_accepted_between_the_move_and_a_second_outage_counts_as_lost()
     judge_script(&script, |printed| {
         let expected = json!([["lostRecords", ["t"]], ["tables", ["table"]]]);
         assert_eq!(choices(&printed[0]), expected);
+        let both = json!(["--reconcile-tables", "--reconcile-tables=false"]);
+        assert_eq!(answers(&printed[0]), both);
+    });
+}
+
+/// Kafka accepts one value after the move, and one after the second failover.
+#[test]
+fn no_command_replaces_a_value_that_kafka_has_accepted_since_a_second_failover() {
+    let script = format!(
+        "{FAILED_OVER}
+        kill-at-move failback m --all --yes
+        A write table 2
+        settle
+        run failover m --all --consistent=false --yes
+        settle
+        A write table 2
+        B write table 3
+        print failback m --all --yes"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(choices(&printed[0]), json!([["tables", ["table"]]]));
+        assert_eq!(answers(&printed[0]), json!(["--reconcile-tables=false"]));
     });
 }
 

@@ -91,6 +91,12 @@ fn steps_of(run: impl Fn(&Path) -> Result<(), String>) -> String {
     steps
 }
 
+/// What a command has printed with `--json`.
+fn document(printed: &Printed) -> serde_json::Value {
+    let mut output: serde_json::Value = serde_json::from_str(&printed.json).unwrap();
+    output["stdout"].take()
+}
+
 /// Runs a script on two single nodes, and passes what its commands print to `judge`.
 fn judge_script(script: &str, judge: impl Fn(&[Printed])) {
     judge_script_on([Shape::Single; 2], script, judge);

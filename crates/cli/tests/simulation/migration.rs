@@ -1,10 +1,10 @@
 //! Ending a copy is not a failover, and the status fits on a screen and hides no due action.
 //! `tests/diagnoses/scripts.txt` describes the lines. Each write has the next ID.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tarn_model::incident::Printed;
 
-use crate::judge_script;
+use crate::{document, judge_script};
 
 const CALM: &str = "No action is needed";
 /// Only `t` has an ACL, so only that topic can be fenced.
@@ -19,11 +19,6 @@ A commit 1
 run add m t other
 await healthy
 ";
-
-fn document(printed: &Printed) -> Value {
-    let mut output: Value = serde_json::from_str(&printed.json).unwrap();
-    output["stdout"].take()
-}
 
 #[track_caller]
 fn assert_prints(printed: &Printed, part: &str) {

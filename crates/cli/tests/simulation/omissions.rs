@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use tarn_model::incident::Printed;
 
-use crate::judge_script;
+use crate::{document, judge_script};
 
 const CREATE: &str = "
 run create m --config-file mirror.properties
@@ -15,11 +15,6 @@ A write tmp-1 0
 run add m t tmp-1
 await healthy
 ";
-
-fn document(printed: &Printed) -> Value {
-    let output: Value = serde_json::from_str(&printed.json).unwrap();
-    output["stdout"].clone()
-}
 
 fn verdict(status: &Printed) -> Value {
     document(status)["mirrors"][0]["verdict"].clone()

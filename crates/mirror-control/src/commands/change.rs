@@ -68,6 +68,8 @@ pub struct ChangeTopics {
     pub is_plain: bool,
     /// What a remove is part of.
     pub origin: Move,
+    /// The time of an operator's remove, or 0 if it is part of another decision.
+    pub now_ms: i64,
 }
 
 impl ChangeTopics {
@@ -87,6 +89,7 @@ impl ChangeTopics {
             offset_gap: None,
             is_plain: false,
             origin: Move::Failover,
+            now_ms: 0,
         }
     }
 
@@ -159,7 +162,7 @@ pub fn change_topics(image: &Image, request: &ChangeTopics) -> Result<Decision, 
     let accepted = decision.topics.iter().filter(|it| it.error.is_none());
     let accepted = BTreeSet::from_iter(accepted.map(|it| &it.name));
     if request.change == Change::Remove && !is_automatic && !accepted.is_empty() {
-        let reverted = failback::revert_cutovers(image, &request.mirror, &accepted);
+        let reverted = failback::revert_cutovers(image, &request.mirror, &accepted, request.now_ms);
         decision.records.extend(reverted);
     }
     if request.change == Change::Remove && !decision.records.is_empty() {

@@ -161,7 +161,12 @@ fn enter(phase: FailbackPhase, state: &mut FailbackState) {
 
 /// The records with which an operator's failover of the `topics` reverts their cutovers. That
 /// fences their runs. No failover can name the topics that are in no mirror, so each covers them.
-pub(super) fn revert_cutovers(image: &Image, mirror: &Str, topics: &BTreeSet<&Str>) -> Vec<Record> {
+pub(super) fn revert_cutovers(
+    image: &Image,
+    mirror: &Str,
+    topics: &BTreeSet<&Str>,
+    now_ms: i64,
+) -> Vec<Record> {
     let mut records = Vec::new();
     for (topic, of_mirror) in FailbackState::cut_over_topics(image) {
         let is_selected = topics.contains(&topic) || image.membership(&topic).is_none();
@@ -172,7 +177,7 @@ pub(super) fn revert_cutovers(image: &Image, mirror: &Str, topics: &BTreeSet<&St
         let reverted = FailbackState {
             phase: FailbackPhase::Copying,
             cutover: Cutover::Reverted,
-            since_ms: stored.since_ms,
+            since_ms: stored.since_ms.max(now_ms),
             keeps_offsets: stored.keeps_offsets,
             ..FailbackState::default()
         };
@@ -277,11 +282,13 @@ mod tests {
         let (mut failed_over, mut released, mut added) = (cut_over(), cut_over(), cut_over());
         let failover = ChangeTopics {
             topics: vec![("t".into(), Uuid::ZERO)],
+            now_ms: 9,
             ..ChangeTopics::new("m".into(), Change::Remove)
         };
         failed_over.apply(&change_topics(&failed_over.0, &failover).unwrap().records);
         assert!(failed_over.state().is_reverted() && !failed_over.accepts(2, Confirm));
         assert_eq!(failed_over.state().phase, FailbackPhase::Copying);
+        assert_eq!(failed_over.state().since_ms, 9);
         assert!(released.accepts(0, Release));
         added.desire(DesiredState::Mirroring);
         for cluster in [failed_over, released, added] {

@@ -569,6 +569,7 @@ impl MirrorService {
         rights: &Rights,
         mut request: ChangeTopics,
     ) -> Result<Vec<TopicResult>, MirrorError> {
+        request.now_ms = self.broker.now_ms();
         let literal: BTreeSet<Str> = request.patterns.iter().cloned().collect();
         let patterns = prepared(&request.patterns).await?;
         // Only a resume looks at it.

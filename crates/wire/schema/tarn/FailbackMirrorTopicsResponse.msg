@@ -19,5 +19,9 @@ fields
     KeepsOffsets bool 0+ tag=0
 # From format level 8: 0 not done, 1 done and enforced by this broker, 2 reverted.
     Cutover int8 0+ tag=1
+# When it entered its phase, or when a failover reverted its cutover, in epoch milliseconds.
+    SinceMs int64 0+ tag=2
+# It was created during an outage of the mirror, and no failback has copied or released it.
+    IsNew bool 0+ tag=3
 # Of describe: the caller lacks ALTER on the mirror, which a run needs.
   LacksAlter bool 0+ tag=0

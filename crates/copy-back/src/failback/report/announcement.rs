@@ -18,7 +18,7 @@ use crate::failback::bounds::Progress;
 use crate::failback::context::{Context, Transfer};
 use crate::failback::padding::slots::MARKER_BYTES;
 use crate::failback::report::rows::{FailbackReport, LimitsPlan};
-use crate::failback::run::partition::Partition;
+use crate::failback::run::partition::{Course, Partition};
 use crate::failback::survey::readers::Readers;
 use crate::failback::survey::unmirrored::{self, UnmirroredPartition};
 use crate::failback::uncounted::Uncounted;
@@ -182,7 +182,10 @@ impl Context<'_> {
                 let topic = topic.to_owned();
                 (records > 0).then_some(TopicRecords { topic, records })
             };
-            let twice = sum(|it| it.state.kafka_only.records + it.state.duplicates);
+            let twice = sum(|it| match it.course {
+                Course::KeepKafkas if it.state.copy.is_none() => 0,
+                _ => it.state.kafka_only.records + it.state.duplicates,
+            });
             let uncounted = sum(|it| Uncounted::of(it).twice());
             let unmirrored = self.report.unmirrored_partitions.iter();
             let unmirrored = unmirrored.filter(|it| it.topic == topic);

@@ -129,6 +129,7 @@ impl<'a, 'admin> Run<'a, 'admin> {
         self.follow().read_ahead(checked).await?;
         self.check_choices().await?;
         self.follow().size_guard.check_limits().await?;
+        self.follow().await_groups_on_kafka().await?;
         // The stored end of a copy whose cutover was reverted must not outlast this cutover.
         self.copy.lanes.save().await?;
         let keys = Vec::from_iter(self.copy.lanes.map(|_| ()).await.into_keys());

@@ -15,8 +15,8 @@ use tarn_mirror_model::effect::Act;
 use tarn_mirror_model::failback::{ConsentChange, FailbackAction};
 use tarn_security::acl::Operation;
 use tarn_types::now_ms;
-use tarn_wire::messages::FailbackMirrorTopicsRequest;
 use tarn_wire::messages::failback_mirror_topics_request::VerifiedOffsets;
+use tarn_wire::messages::{FailbackMirrorTopicsRequest, FailbackMirrorTopicsResponse};
 use tarn_wire::{Str, Uuid};
 
 use crate::copy::access::{Need, Needs};
@@ -31,8 +31,12 @@ const EXPLANATION_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Candidate {
     pub(crate) is_member: bool,
+    /// It was created on Tarn during the outage.
+    pub(crate) is_new: bool,
     pub(crate) phase: FailbackPhase,
     pub(crate) cutover: Cutover,
+    /// After a reverted cutover, it is the time of that second failover, or an earlier one.
+    pub(crate) since_ms: i64,
     pub(crate) tombstone_hold_ms: i64,
     keeps_offsets: bool,
 }
@@ -77,6 +81,8 @@ impl Fence {
             let unknown = || AdminError::failed("The failback is in a phase of a later release");
             let candidate = Candidate {
                 is_member: topic.is_member,
+                is_new: topic.is_new,
+                since_ms: topic.since_ms,
                 phase: FailbackPhase::from_code(topic.phase).ok_or_else(unknown)?,
                 cutover: Cutover::from_code(topic.cutover).ok_or_else(unknown)?,
                 tombstone_hold_ms: topic.tombstone_hold_ms,
@@ -194,14 +200,7 @@ impl Fence {
             verified,
             ..self.request(FailbackAction::Consent, topics)
         };
-        let mut retry = Retry::new(self.retry_limit);
-        let response = loop {
-            match self.admin.call_own(&request).await {
-                Ok(response) => break response,
-                Err(error) => retry.after(error).await?,
-            }
-        };
-        match response.fenced_because {
+        match self.call(&request).await?.fenced_because {
             Some(reason) => Err(fenced(&reason)),
             None => Ok(()),
         }
@@ -223,12 +222,21 @@ impl Fence {
             counts: totals.into_values().collect(),
             ..self.request(FailbackAction::Record, &topics)
         };
+        if let Err(error) = self.call(&request).await {
+            let text = format!("The history and the report lack a change of Kafka: {error}");
+            self.admin.events().warn(text);
+        }
+    }
+
+    async fn call(
+        &self,
+        request: &FailbackMirrorTopicsRequest,
+    ) -> Result<FailbackMirrorTopicsResponse> {
         let mut retry = Retry::new(self.retry_limit);
-        while let Err(error) = self.admin.call_own(&request).await {
-            if let Err(error) = retry.after(error).await {
-                let text = format!("The history and the report lack a change of Kafka: {error}");
-                self.admin.events().warn(text);
-                return;
+        loop {
+            match self.admin.call_own(request).await {
+                Ok(response) => return Ok(response),
+                Err(error) => retry.after(error).await?,
             }
         }
     }

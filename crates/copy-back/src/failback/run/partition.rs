@@ -50,6 +50,8 @@ pub(crate) struct Partition {
     /// As the run was planned.
     pub(crate) phase: FailbackPhase,
     pub(crate) cutover: Cutover,
+    /// Where Kafka's log ended at a cutover that has been reverted since.
+    pub(crate) reverted_return: Option<KafkaOffset>,
     pub(crate) other_writer: Option<OtherWriter>,
     pub(crate) recorded: Recorded,
     /// The offsets that the failover skipped.

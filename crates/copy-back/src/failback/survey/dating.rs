@@ -5,6 +5,9 @@
 //! the other side, only a timestamp after the failover is evidence, because producers can set older
 //! timestamps.
 //!
+//! If a second failover has reverted a cutover, the applications have used Kafka in between. Those
+//! records are dated against the second failover, and only by their timestamps.
+//!
 //! Guards M-44.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,12 +71,22 @@ pub(crate) async fn written_since_failover(
             if state.kafka_only.records == 0 || tables.binary_search(&topic).is_err() {
                 continue;
             }
-            let offsets = undated(state, ends.get(&partition.key).copied());
+            let only = state.kafka_only;
+            let offsets = match partition.reverted_return {
+                Some(_) => Some(only.from.get().max(state.start)..only.to.get()),
+                None => undated(state, ends.get(&partition.key).copied()),
+            };
+            let reverted_at_ms = context.fence.candidate(&topic).since_ms;
             let mut is_written = offsets.is_none();
             let date = |batch: &Batch| {
+                let header = &batch.header;
+                let failed_over_at_ms = match partition.reverted_return {
+                    Some(offset) if header.base_offset >= offset.get() => reverted_at_ms,
+                    _ => state.failed_over_at_ms,
+                };
                 is_written |= batch.is_visible
-                    && !is_failback_producer(batch.header.producer_id)
-                    && batch.header.max_timestamp > state.failed_over_at_ms;
+                    && !is_failback_producer(header.producer_id)
+                    && header.max_timestamp > failed_over_at_ms;
                 Ok(())
             };
             let offsets = offsets.unwrap_or_default();

@@ -143,6 +143,7 @@ pub(crate) async fn partitions(
             course: Course::Copy,
             phase: candidate.phase,
             cutover: candidate.cutover,
+            reverted_return: None,
             other_writer: None,
             recorded,
             gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
@@ -259,6 +260,7 @@ async fn restore_partition(
     if let Some(state) = stored
         && is_on_kafka(&state, key, found.kafka_end, kafka).await?
     {
+        partition.reverted_return = state.returned_at.filter(|_| is_reverted);
         partition.state = Checkpoint {
             is_resuming: false,
             kept: kept_after(&state, partition)?,

@@ -79,7 +79,8 @@ impl Context<'_> {
         let mut undecided = Vec::new();
         for name in local {
             let exists = on_kafka.contains(name.as_str());
-            let has_begun = self.fence.candidate(&name).phase != FailbackPhase::NotBegun;
+            let candidate = self.fence.candidate(&name);
+            let has_begun = candidate.phase != FailbackPhase::NotBegun;
             // The other topics were on Tarn before the failover, or have no records.
             let is_due = matches!(selection, Topics::Names(_)) || created.contains(&name);
             let detail = match (exists, has_begun) {
@@ -87,7 +88,7 @@ impl Context<'_> {
                 (true, true) => "an earlier run has copied it",
                 (false, _) => "it exists only on Tarn",
             };
-            if copies && (is_due || has_begun || !exists) {
+            if copies && (is_due || has_begun || candidate.is_new) {
                 self.report.new_topics.push(name);
             } else if is_due {
                 undecided.push(StateItem::new(StateKind::Topic, &name, detail.into()));
