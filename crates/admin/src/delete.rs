@@ -33,6 +33,9 @@ pub struct DeletePlan {
     pub topics: Vec<String>,
     /// Those that are still mirrored.
     pub ended_topics: Vec<String>,
+    /// Those of them that lack records of the source, or may lack some.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<String>,
     /// The topics that have, or may have, records that the source lacks.
     pub only_on_tarn: Vec<String>,
     /// The topics that stay fenced at the source.
@@ -53,6 +56,11 @@ fn topics_where(description: &Description, holds: fn(&PartitionRow) -> bool) -> 
 
 fn is_mirrored(row: &PartitionRow) -> bool {
     row.state != MirrorState::Stopped && !row.is_removed()
+}
+
+fn is_incomplete(row: &PartitionRow) -> bool {
+    let is_current = row.state == MirrorState::Mirroring && row.current_lag() == Some(0);
+    is_mirrored(row) && !is_current
 }
 
 /// Fails during a failback or an undo. A finished failback to a rebuilt Kafka has no step left.
@@ -100,6 +108,7 @@ impl Admin {
         Ok(DeletePlan {
             topics: topics_where(&description, |_| true),
             ended_topics: topics_where(&description, is_mirrored),
+            incomplete: topics_where(&description, is_incomplete),
             only_on_tarn: self.topics_only_on_tarn(mirror, &description).await,
             fenced: topics_with(&description, Cause::Fence),
             has_archive,

@@ -14,6 +14,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use kafka_protocol::ResponseError;
 use serde_json::Value;
 
 use crate::host::{ADDRESSES, Host, Output};
@@ -25,7 +26,7 @@ use crate::requests::{
 use crate::scenario::Scenario;
 use crate::state::Side;
 use admin::offset_of_group;
-use client::{Client, decode};
+use client::{Client, Rejection, decode};
 pub use nodes::can_fill_disks;
 use nodes::{Layout, Node};
 pub(crate) use nodes::{SESSION_TIMEOUT, copy};
@@ -516,6 +517,17 @@ impl<'a> Cluster<'a> {
     /// Deletes the records below an offset in partition 0 of any topic.
     pub(crate) fn purge(&self, topic: &str, offset: i64) -> Result {
         self.client().delete_records(topic, 0, offset).map_err(text)
+    }
+
+    /// As [`Cluster::purge`]. Returns false if the topic is read-only.
+    pub(crate) fn purge_if_writable(&self, topic: &str, offset: i64) -> Result<bool> {
+        let Err(error) = self.client().delete_records(topic, 0, offset) else {
+            return Ok(true);
+        };
+        match error.downcast_ref() {
+            Some(Rejection(ResponseError::PolicyViolation)) => Ok(false),
+            _ => Err(text(error)),
+        }
     }
 
     pub(crate) fn delete_topic(&self, topic: &str) -> Result {

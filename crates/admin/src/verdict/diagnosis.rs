@@ -102,6 +102,8 @@ impl Diagnosis {
             Diagnosis::Paused
         } else if facts.leads_with_way_back() {
             Diagnosis::after_failover(facts)
+        } else if !facts.returning_new_topics().is_empty() {
+            Diagnosis::NewTopics
         } else if !facts.unjoined_copies().is_empty() && facts.failed_over_topics().is_empty() {
             Diagnosis::Rebuilt
         } else if !facts.failing_ids().is_empty() {

@@ -95,6 +95,7 @@ impl Admin {
             );
         } else if facts.undo().is_some()
             || facts.has_notice(Cause::NewTopic)
+            || !facts.returning_new_topics().is_empty()
             || facts.leads_with_unfinished_undo()
             || facts.memory.former_bootstrap.is_some()
         {

@@ -308,6 +308,15 @@ impl<'a> Facts<'a> {
         ends.peek().is_some() && ends.all(|end| end.is_none())
     }
 
+    /// The topics that are in no mirror, and whose failback is unfinished. The source has them
+    /// already, so the mirror can report them as unjoined.
+    pub(super) fn returning_new_topics(&self) -> TopicSet<'_> {
+        let unfinished = [FailbackPhase::Begun, FailbackPhase::Copying];
+        let mut topics = TopicSet::from_iter(self.memory.progress.keys().map(String::as_str));
+        topics.retain(|topic| unfinished.contains(&self.progress_of(topic).phase));
+        &topics - &self.topics()
+    }
+
     /// The topics that are in no mirror, and that a failback has copied.
     fn copied_new_topics(&self) -> TopicSet<'_> {
         let mut topics = TopicSet::from_iter(self.memory.progress.keys().map(String::as_str));

@@ -423,7 +423,7 @@ impl Facts<'_> {
                 text.add("Keep the applications stopped.");
             }
             (false, true) => {
-                text.note("The copy has ended without a cutover, so Tarn still accepts writes.");
+                text.note("The groups have their offsets on Kafka, but Tarn accepts writes too.");
                 text.add("Stop any application that runs on Tarn.");
             }
             (false, false) => text = self.copy_progress(),
@@ -478,6 +478,16 @@ impl Facts<'_> {
 
     pub(super) fn copy_new_topics(&self) -> Advice {
         let mut text = Text::default();
+        let returning = self.returning_new_topics();
+        if !returning.is_empty() {
+            let names = names(&returning);
+            text.note(format!(
+                "The failback of {names} has not finished, and Tarn rejects their writes from its \
+                 cutover on."
+            ));
+            let purpose = "If its command is no longer running, run it again:";
+            return self.failback_of_new(text, &returning, purpose);
+        }
         let new_topics = self.topics_with_notice(Cause::NewTopic);
         text.note(format!(
             "These topics were created on Tarn after the failover, and Kafka lacks their records: \

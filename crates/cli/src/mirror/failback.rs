@@ -274,7 +274,9 @@ impl Session<'_> {
         let names = topics.join(", ");
         let plan = format!(
             "Release these topics from their failback: {names}\nA running failback stops, they \
-             accept writes, and their tombstones expire after delete.retention.ms.\n"
+             accept writes, and their tombstones expire after delete.retention.ms.\nIf the \
+             applications have started on Kafka, both clusters are then writable. If Kafka has \
+             failed, fail over instead.\n"
         );
         if self.console.approve(&arguments.confirm, &fields, &plan)? {
             self.admin.release_failback(mirror, &topics).await?;

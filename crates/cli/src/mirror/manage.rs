@@ -241,6 +241,11 @@ impl Session<'_> {
             text += &console.topics("End the copy of", place, &plan.ended_topics);
         }
         text += &console.topics("Keep", "and their records", &plan.topics);
+        if !plan.incomplete.is_empty() {
+            let (lead, place) = ("Tarn may lack records of", "that the source has");
+            text += &console.topics(lead, place, &plan.incomplete);
+            text += "To move applications with all their records, use tarn mirror promote first.\n";
+        }
         if !plan.only_on_tarn.is_empty() {
             let (lead, place) = ("The source may lack records of", "that Tarn has");
             text += &console.topics(lead, place, &plan.only_on_tarn);

@@ -104,6 +104,9 @@ print status m
 run failback m t out --yes
 await newTopics
 print status m
+kill-at-cutover failback m orders-dlq --copy-new-topics --yes
+settle
+print status m
 run failback m orders-dlq --copy-new-topics --yes
 A expect-distinct orders-dlq 1
 expect-read-only orders-dlq
@@ -122,6 +125,7 @@ B write logs 0
     let expected = [
         "To return to Kafka: tarn mirror failback m --all\n",
         "tarn mirror failback m logs orders-dlq --copy-new-topics\n",
+        "run it again: tarn mirror failback m orders-dlq --copy-new-topics\n",
         "tarn topic delete orders-dlq; tarn mirror add m orders-dlq\n",
         "tarn mirror failback m logs --copy-new-topics\n",
     ];

@@ -246,6 +246,131 @@ fn a_replay_merges_no_batch_beyond_the_limit_of_its_topic() {
     judge_script(&script, |_| {});
 }
 
+/// The group `g` reads the record 4 on Tarn, and has no offset in the partition that has lost 2.
+#[test]
+fn a_group_without_an_offset_in_a_partition_would_miss_its_lost_records() {
+    for (early, late) in [("A grow 2", ""), ("", "A grow 2")] {
+        let script = format!(
+            "run create m --config-file mirror.properties
+            {early}
+            A write t 0
+            A commit 1
+            run add m t
+            settle
+            run pause m t
+            settle
+            {late}
+            settle
+            A write-to-partition 1
+            run failover m --all --consistent=false --yes
+            B write t 0
+            B consumer commit g t 100
+            settle
+            print failback m --all --yes
+            run salvage m t
+            run {REPLAY}
+            run failback m --all --yes"
+        );
+        judge_script(&script, |printed| {
+            assert_eq!(choices(&printed[0]), json!([["lostRecords", ["t"]]]));
+        });
+    }
+}
+
+#[test]
+fn a_table_has_two_histories_if_only_kafka_has_one_of_its_partitions() {
+    let script = "
+        run create m --config-file mirror.properties
+        A set-policy t compact
+        A write t 0
+        run add m t
+        settle
+        run pause m t
+        settle
+        A grow 2
+        settle
+        A write-to-partition 1
+        run failover m --all --consistent=false --yes
+        B write t 0
+        settle
+        print failback m --all --yes
+        print failback m --all --reconcile-tables --yes
+        B grow 2
+        settle
+        run failback m --all --reconcile-tables --yes";
+    judge_script(script, |printed| {
+        for rejected in printed {
+            assert_eq!(choices(rejected), json!([["tables", ["t"]]]));
+            let grow = "tarn topic partitions --count 2 -- t";
+            assert_eq!(answers(rejected), json!([grow, "--reconcile-tables=false"]));
+        }
+    });
+}
+
+#[test]
+fn salvaged_records_that_kafka_has_deleted_still_need_a_choice() {
+    let script = format!(
+        "{LOST_ORDERS}
+        run salvage m t
+        A delete-records 3
+        print failback m --all --yes
+        B consumer commit g t 2
+        run {REPLAY}
+        run failback m --all --yes
+        A consumer expect g t 4"
+    );
+    judge_script(&script, |printed| {
+        assert_eq!(choices(&printed[0]), json!([["lostRecords", ["t"]]]));
+    });
+}
+
+#[test]
+fn a_choice_says_that_a_deletion_can_hide_an_earlier_replay() {
+    let script = format!(
+        "{LOST_ORDERS}
+        run salvage m t
+        run {REPLAY}
+        B write t 0
+        B delete-records 5
+        print failback m --all --yes"
+    );
+    judge_script(&script, |printed| {
+        let text = &printed[0].text;
+        assert!(text.contains("cannot see an earlier replay"), "{text}");
+    });
+}
+
+/// On Kafka, the group `g` has read the lost deposit 3, and has written the balance 4.
+#[test]
+fn tarns_table_needs_a_choice_about_the_lost_input_that_kafkas_table_includes() {
+    let script = "
+        run create m --config-file mirror.properties
+        A create-table table
+        A write t 0
+        A write table 0
+        A commit 1
+        run add m t table
+        settle
+        run pause m --all
+        settle
+        A write t 0
+        A write table 0
+        A commit 2
+        run failover m --all --consistent=false --yes
+        B write t 0
+        B write table 0
+        B commit 100
+        settle
+        print failback m --all --yes
+        print failback m --all --reconcile-tables --yes
+        run failback m --all --reconcile-tables=false --yes";
+    judge_script(script, |printed| {
+        let both = json!([["lostRecords", ["t"]], ["tables", ["table"]]]);
+        assert_eq!(choices(&printed[0]), both);
+        assert_eq!(choices(&printed[1]), json!([["lostRecords", ["t"]]]));
+    });
+}
+
 #[test]
 fn a_switchover_that_has_lost_nothing_returns_without_any_choice() {
     let script = "

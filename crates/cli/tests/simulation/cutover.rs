@@ -155,6 +155,42 @@ fn no_command_replaces_a_value_that_kafka_has_accepted_since_a_second_failover()
     });
 }
 
+#[test]
+fn the_status_shows_what_kafka_accepts_after_a_second_failover() {
+    let script = format!(
+        "{FAILED_OVER}
+        kill-at-move failback m --all --yes
+        A write t 0
+        run failover m --all --consistent=false --yes
+        settle
+        print-json status m
+        A write t 0
+        A write t 0
+        print-json status m"
+    );
+    judge_script(&script, |printed| {
+        let written = |status| verdict(status)["usage"][0]["writtenOnKafka"].take();
+        assert_eq!(written(&printed[0]), Value::Null);
+        assert_eq!(written(&printed[1]), 2);
+    });
+}
+
+/// The truncation would remove the position of such a group while it reads.
+#[test]
+fn the_cutover_waits_for_a_group_on_tarn_that_the_mirror_does_not_sync() {
+    let script = format!(
+        "{FAILED_OVER}
+        run config m --set mirror.groups.exclude=g --yes
+        B consumer join
+        print-json failback m --all --deadline 8s --yes
+        B write t 0"
+    );
+    judge_script(&script, |printed| {
+        let error = document(&printed[0])["error"].to_string();
+        assert!(error.contains("consumers of group g to stop"), "{error}");
+    });
+}
+
 /// The applications write on Kafka after a whole failback, and on Tarn during the second outage.
 #[test]
 fn every_record_returns_if_kafka_fails_again_after_a_failback() {

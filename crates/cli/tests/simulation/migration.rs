@@ -66,6 +66,19 @@ expect-read-only t
 }
 
 #[test]
+fn a_delete_names_the_topics_that_tarn_has_not_copied_to_their_end() {
+    let script = "
+run pause m t
+settle
+print delete m --dry-run
+";
+    judge_script(&[MIRRORING, script].concat(), |printed| {
+        assert_eq!(document(&printed[0])["incomplete"], json!(["t"]));
+        assert_prints(&printed[0], "Tarn may lack records of 1 topic");
+    });
+}
+
+#[test]
 fn a_mirror_can_be_deleted_after_its_failback_to_a_rebuilt_kafka() {
     let script = "
 run failover m --all --yes

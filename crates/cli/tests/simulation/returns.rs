@@ -62,6 +62,32 @@ fn a_crash_during_the_failover_harms_no_application() {
     });
 }
 
+/// The second failover precedes the repair of a table that Kafka has kept.
+#[test]
+fn a_table_that_has_failed_over_before_its_repair_needs_a_choice() {
+    let steps = check(&Plan {
+        seed: 118,
+        has_tenants: true,
+        pace: Pace::SteadyWithMember,
+        records_per_round: 4,
+        unmirrored_rounds: 1,
+        outage_rounds: 2,
+        second_failure: Some(failure(
+            Failure::Kafka(0),
+            Phase::After(Milestone::Move),
+            usize::MAX,
+        )),
+        answers: Answers {
+            replays: false,
+            reconciles: false,
+            keeps_offsets: true,
+            copies: true,
+        },
+        ..Plan::simple()
+    });
+    assert!(steps.contains("preceded a repair"), "{steps}");
+}
+
 #[test]
 fn a_topic_at_its_size_limit_is_mirrored_again_across_a_gap() {
     check(&Plan {

@@ -186,6 +186,30 @@ fn no_option_lets_a_table_return_under_an_open_transaction() {
     }
 }
 
+/// The group `g` has an offset only in the partition 0. The partition 1 gets a newer record.
+#[test]
+fn a_group_gets_no_old_record_after_a_newer_one_in_a_partition_without_its_offset() {
+    let script = format!(
+        "{CREATE} {FREQUENT_POINTS}
+        A grow 2
+        A write-to-partition 1
+        A commit 0
+        run add m t
+        settle
+        settle
+        A delete t
+        A create t
+        A grow 2
+        A write-to-partition 1
+        await deletion
+        print undo m t --dry-run
+        run undo m t --accept-repeats --dry-run"
+    );
+    judge_script(&script, |printed| {
+        assert_ends(&printed[0], 1, &["g gets up to 1 record of t"]);
+    });
+}
+
 #[test]
 fn a_log_returns_under_a_long_transaction() {
     let script = format!(

@@ -196,7 +196,10 @@ impl Log<'_> {
         let lost_to = self.state.lost().to;
         let passes = self.spanning.passes(only, reader.on_kafka, lost_to)
             || self.uncounted.unread(reader.on_kafka) > 0;
-        let moves_past = (has_read_new || is_running) && passes;
+        // Without an offset, `auto.offset.reset` can start it at the end of Kafka's log.
+        let lacks_offset = reader.on_tarn.is_none() && reader.on_kafka.is_none();
+        let may_reset = lacks_offset && reader.tarn_use != TarnUse::Unused;
+        let moves_past = (has_read_new || is_running || may_reset) && passes;
         reader.is_translated && (moves_past || self.is_placed_past_loss(reader))
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod choices;
 pub(crate) mod displacement;
 pub(crate) mod limits;
+mod lost_records;
 pub(crate) mod permissions;
 pub(crate) mod recheck;
 pub(crate) mod size_guard;

@@ -40,7 +40,7 @@ use crate::failback::run::lanes::Lanes;
 use crate::failback::run::partition::{Course, OtherWriter, Partition};
 use crate::failback::run::tables;
 use crate::failback::survey::partitions::{self, Known};
-use crate::failback::survey::state;
+use crate::failback::survey::{state, unmirrored};
 
 /// Compares the topics that have failed over with Kafka. Changes nothing.
 pub async fn plan<'a>(
@@ -258,6 +258,9 @@ impl Context<'_> {
         let config = self.mirror_config().await?;
         let comparison = self.comparison(&kafka, &config).await?;
         let known = self.compare(&kafka, &comparison).await?;
+        self.report
+            .unmirrored_partitions
+            .clone_from(&known.unmirrored);
         let excluded = config.failover_patterns().map_err(AdminError::failed)?;
         for (name, topic) in &known.topics {
             let list = |is_listed: bool| is_listed.then(|| name.to_string());
@@ -372,7 +375,12 @@ impl Context<'_> {
                 .map(|(key, failover)| (key, failover.epoch)),
         );
         target::confirm_leaders(kafka, &topics, epochs).await?;
+        let mut unfinished = BTreeSet::from_iter(topics.keys().cloned());
+        unfinished.retain(|name| self.fence.candidate(name).phase != FailbackPhase::Finished);
         Ok(Arc::new(Known {
+            unmirrored: unmirrored::find(kafka, &topics, &unfinished).await?,
+            unrepaired: partitions::unrepaired_tables(self.admin, mirror, &topics, &failovers)
+                .await,
             topics,
             failovers,
             checkpoints: checkpoints(&self.tarn, mirror).await?,
@@ -544,6 +552,16 @@ impl Context<'_> {
 }
 
 impl Transfer {
+    /// The sorted topics with a partition that is still copied, and meets the `condition`.
+    pub(crate) async fn topics_where(&self, condition: impl Fn(&Partition) -> bool) -> Vec<String> {
+        let matches = |it: &Partition| !it.is_left() && condition(it);
+        let present = self.lanes.filter_map(|it| matches(it).then_some(()));
+        let mut topics = BTreeSet::from_iter(present.await.into_keys().map(|key| key.0));
+        let absent = self.absent.iter().filter(|it| matches(it));
+        topics.extend(absent.map(|partition| partition.key.0.clone()));
+        topics.iter().map(ToString::to_string).collect()
+    }
+
     pub(crate) async fn has_records_to_copy(&self) -> bool {
         !self.absent.is_empty() || self.lanes.is_behind().await
     }

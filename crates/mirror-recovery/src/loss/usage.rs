@@ -17,6 +17,7 @@ use tarn_wire::{ApiKey, Str};
 use tokio::time::timeout;
 
 use super::known::{FAILED_BACK, SETTLED};
+use super::markers::with_only_markers;
 use super::{Led, Losses, Tracked, led, log_of, split_brain};
 use crate::failback::has_returned;
 
@@ -214,6 +215,8 @@ impl Losses {
             self.written(&stopped),
             self.current_source_ends(&image, mirror, &stopped),
         );
+        let growth = self.growth_since_reverts(mirror, &stopped, &source_ends);
+        let growth = growth.await;
         let reachability = self.refresher.source(mirror).map(|it| it.reachability());
         let polls = Polls {
             image: &image,
@@ -240,10 +243,43 @@ impl Losses {
                     row.source_state = state as i8;
                     if matches!(state, SourceState::Kafka | SourceState::Tarn) {
                         row.source_growth = split_brain::offsets(tracked);
+                    } else if let Some(offsets) = growth.get(&key) {
+                        row.source_growth = *offsets;
                     }
                 }
             }
         }
+    }
+
+    /// What the source has accepted since a failover has reverted a cutover. As after any failover,
+    /// only the growth after its first response counts, and markers do not.
+    async fn growth_since_reverts(
+        &self,
+        mirror: &str,
+        stopped: &[Led],
+        ends: &LogEndsByPartition,
+    ) -> BTreeMap<PartitionKey, i64> {
+        let image = self.broker.image();
+        let mut ranges = BTreeMap::new();
+        for led in stopped {
+            let state = FailbackState::of(&image, mirror, &led.partition.topic);
+            if let Some(&end) = ends.get(&key_of(led)).filter(|_| state.is_reverted())
+                && let Some(tracked) = self.partitions.lock().get_mut(&led.partition)
+            {
+                tracked.reverted_end.take_if(|it| it.0 != state.since_ms);
+                let (_, first) = *tracked.reverted_end.get_or_insert((state.since_ms, end));
+                ranges.extend((first < end).then(|| (key_of(led), first..end)));
+            }
+        }
+        let source = self.refresher.source(mirror);
+        let Some(source) = source.filter(|_| !ranges.is_empty()) else {
+            return BTreeMap::new();
+        };
+        let search = timeout(ENDS_WAIT_MAX, with_only_markers(&*source, ranges.clone()));
+        for key in search.await.unwrap_or_default() {
+            ranges.remove(&key);
+        }
+        BTreeMap::from_iter(ranges.into_iter().map(|(key, it)| (key, it.end - it.start)))
     }
 
     /// A partition whose log or failover cannot be read is omitted.

@@ -27,9 +27,19 @@ use crate::requests::{Batch, Log, Produced, Protocol, Record};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The error code of a response.
+#[derive(Debug)]
+pub(super) struct Rejection(pub(super) ResponseError);
+
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.0)
+    }
+}
+
 pub(super) fn check(code: i16) -> Result<()> {
     match ResponseError::try_from_code(code) {
-        Some(error) => bail!("{error:?}"),
+        Some(error) => bail!(Rejection(error)),
         None => Ok(()),
     }
 }

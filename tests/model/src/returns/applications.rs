@@ -445,9 +445,14 @@ impl<'a> Applications<'a> {
         self.ledger.wrote(side.into(), output, messages);
         // As in Kafka Streams, the purge lags behind the commits.
         if input == Topic::Repartition && committed > 0 {
-            world.retry(side, "purge a topic", |cluster| {
-                cluster.purge(input.name(), committed)
+            let is_purged = world.retry(side, "purge a topic", |cluster| {
+                cluster.purge_if_writable(input.name(), committed)
             })?;
+            match (is_purged, side == TARN && self.may_be_cut_over) {
+                (true, _) => {}
+                (false, true) => return self.stop_after_rejection(),
+                (false, false) => return Err("a purge is rejected without a cutover".into()),
+            }
         }
         Ok(())
     }

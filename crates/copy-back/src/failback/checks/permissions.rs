@@ -22,10 +22,9 @@ const ADVICE: &str = "Grant them to the principal of --to-command-config";
 /// Call it when the plan names the groups that the run can move.
 pub(crate) async fn check(context: &Context<'_>, copy: &Transfer) -> Result<()> {
     let mut needs = Needs::default();
-    let copied = copy.lanes.filter_map(|it| (!it.is_left()).then_some(()));
-    let copied = BTreeSet::from_iter(copied.await.into_keys().map(|(topic, _)| topic));
+    let copied = copy.topics_where(|_| true).await;
     for (name, topic) in &copy.known.topics {
-        if copied.contains(name) || topic.lacks_partitions() {
+        if copied.binary_search(&name.to_string()).is_ok() {
             // The run reads back what it has written.
             needs.on_topic(Certain, Operation::Read, name);
             needs.on_topic(Certain, Operation::Write, name);

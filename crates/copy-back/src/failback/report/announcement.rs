@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tarn_admin::brokers::{Result, label};
+use tarn_admin::brokers::label;
 use tarn_admin::cluster_plan::{Append, ClusterPlan, ResourceKind, TimeEstimate, TopicRecords};
 use tarn_admin::some_of;
 use tarn_metadata::failback::FailbackPhase;
@@ -20,7 +20,7 @@ use crate::failback::padding::slots::MARKER_BYTES;
 use crate::failback::report::rows::{FailbackReport, LimitsPlan};
 use crate::failback::run::partition::{Course, Partition};
 use crate::failback::survey::readers::Readers;
-use crate::failback::survey::unmirrored::{self, UnmirroredPartition};
+use crate::failback::survey::unmirrored::UnmirroredPartition;
 use crate::failback::uncounted::Uncounted;
 
 const LATER_RECORDS: &str =
@@ -32,7 +32,6 @@ const REPEATED_ON_TARN: &str = "further duplicates from groups whose synced offs
 impl Context<'_> {
     /// Sets the plan of the report, and its forecast of the groups that skip records.
     pub(crate) async fn announce(&mut self, copy: &Transfer) {
-        let unmirrored = self.find_unmirrored(copy).await;
         let report = self.report_with(copy).await;
         let readers = Readers::read(self, copy).await;
         let left_out = Box::pin(self.admin.groups_left_out(&report.mirror, &report.topics)).await;
@@ -65,10 +64,6 @@ impl Context<'_> {
             plan.unchecked.push(REPEATED_ON_TARN.to_owned());
         }
         plan.unchecked.extend(report.unresolved_warning());
-        if let Err(error) = unmirrored {
-            let what = format!("the records in the partitions that only Kafka has: {error}");
-            plan.unchecked.push(what);
-        }
 
         partitions.retain(|it| self.progress(it) != Progress::Finished && !it.is_left());
         plan.unchecked.extend(uncounted_records(&partitions));
@@ -104,17 +99,6 @@ impl Context<'_> {
             }
         }
         (!names.is_empty()).then(|| format!("{}.", unknown_definition(&some_of(&names))))
-    }
-
-    /// Reports the partitions that only Kafka has. Once a failback has finished, the applications
-    /// write to them again, and the lost records cannot be told from the new ones.
-    async fn find_unmirrored(&mut self, copy: &Transfer) -> Result<()> {
-        let mut names = BTreeSet::from_iter(copy.topics.iter().cloned());
-        names.retain(|name| self.fence.candidate(name).phase != FailbackPhase::Finished);
-
-        let found = unmirrored::find(&copy.kafka, &copy.known.topics, &names).await?;
-        self.report.unmirrored_partitions = found;
-        Ok(())
     }
 
     pub(crate) fn progress(&self, partition: &Partition) -> Progress {

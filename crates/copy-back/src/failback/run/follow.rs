@@ -20,6 +20,7 @@ use tarn_client::{PartitionEnd, Undrained, text_cut};
 use tarn_mirror_model::failback::FailbackAction;
 use tarn_wire::Str;
 
+use crate::copy::groups;
 use crate::copy::lanes::Meter;
 use crate::failback::checks::size_guard::{Checked, SizeGuard};
 use crate::failback::context::{Context, PlannedEnds, Transfer};
@@ -301,11 +302,11 @@ impl Follow<'_> {
         Some(listed.await.ok()??.transactional_id)
     }
 
-    /// A group with members on Tarn that has an offset in one of the sorted `keys`.
+    /// A group with members on Tarn that has an offset in one of the sorted `keys`. One that the
+    /// mirror does not sync counts too, because the truncation would make it skip records.
     async fn active_group(&self, keys: &[Key]) -> Result<Option<String>> {
-        let tarn = &self.context.tarn;
-        let mut active = self.copy.groups.read(tarn, &|it| it.has_members).await?;
-        active.retain(|(_, offsets)| offsets.keys().any(|key| keys.binary_search(key).is_ok()));
+        let is_followed = |key: &Key| keys.binary_search(key).is_ok();
+        let active = groups::read(&self.context.tarn, &|it| it.has_members, &is_followed).await?;
         Ok(active.first().map(|it| it.0.id.to_string()))
     }
 }

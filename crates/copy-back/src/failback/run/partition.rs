@@ -52,6 +52,8 @@ pub(crate) struct Partition {
     pub(crate) cutover: Cutover,
     /// Where Kafka's log ended at a cutover that has been reverted since.
     pub(crate) reverted_return: Option<KafkaOffset>,
+    /// As a table, its topic was not repaired before the failover, or lacks a partition on Tarn.
+    pub(crate) may_lack_keys: bool,
     pub(crate) other_writer: Option<OtherWriter>,
     pub(crate) recorded: Recorded,
     /// The offsets that the failover skipped.
@@ -123,7 +125,7 @@ impl Partition {
             && match self.phase == FailbackPhase::Finished && !self.is_behind() {
                 // A run of 0.5.0 or earlier has copied it. Only a reconciliation is left to choose.
                 true => differs && self.compared_to.is_some() && !has_returned,
-                false => differs || state.kafka_only.records > 0,
+                false => differs || state.kafka_only.records > 0 || self.may_lack_keys,
             }
     }
 

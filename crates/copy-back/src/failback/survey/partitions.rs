@@ -3,14 +3,14 @@
 //!
 //! Guards M-42.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use tarn_admin::brokers::{Brokers, Key, Result, label};
 use tarn_admin::failback_state::REPLACEMENT_CHOICES;
 use tarn_admin::overlap::overlap;
-use tarn_admin::{Admin, AdminError, LossState};
+use tarn_admin::{Admin, AdminError, HistoryQuery, LossState, Topics};
 use tarn_client::Bound;
 use tarn_metadata::failback::{Cutover, FailbackPhase};
 use tarn_mirror_model::state::MirrorState;
@@ -30,6 +30,10 @@ use crate::failback::sections::Sections;
 use crate::failback::spanning::{Origin, Spanning};
 use crate::failback::survey::boundary::Batches;
 use crate::failback::survey::outcomes::{self};
+use crate::failback::survey::unmirrored::UnmirroredPartition;
+
+/// The most events of repairs that are read for each partition.
+const REPAIR_EVENTS_MAX: usize = 10;
 
 /// The latest failover of a partition.
 pub(crate) struct Failover {
@@ -94,6 +98,42 @@ pub(crate) async fn failovers(admin: &Admin, mirror: &str, topics: &[String]) ->
     Ok(failovers)
 }
 
+/// The tables whose repair Tarn has given up since their failover. The applications may have missed
+/// keys that Kafka has. Without the history, only a comparison shows such keys.
+pub(crate) async fn unrepaired_tables(
+    admin: &Admin,
+    mirror: &str,
+    topics: &TargetTopics,
+    failovers: &Failovers,
+) -> BTreeSet<Str> {
+    let mut tables = BTreeMap::new();
+    for ((name, _), failover) in failovers.iter().filter(|it| it.1.offset.is_some()) {
+        if topics
+            .get(name)
+            .is_some_and(|it| it.rules.is_table && !it.is_new)
+        {
+            tables.entry(name.to_string()).or_insert(failover.at_ms);
+        }
+    }
+    if tables.is_empty() {
+        return BTreeSet::new();
+    }
+    let query = HistoryQuery {
+        topics: Topics::Names(tables.keys().cloned().collect()),
+        kinds: vec!["repair".to_owned()],
+        since_ms: tables.values().copied().min(),
+        until_ms: None,
+        limit: failovers.len() * REPAIR_EVENTS_MAX,
+    };
+    let history = admin.read_history(mirror, &query).await;
+    let mut unrepaired = BTreeSet::new();
+    for event in history.map_or(Vec::new(), |history| history.events) {
+        let is_later = |name: &String| tables.get(name).is_some_and(|ms| event.time_ms >= *ms);
+        unrepaired.extend(event.topic.filter(is_later).map(Str::from));
+    }
+    unrepaired
+}
+
 fn unknown_failover(key: &Key) -> AdminError {
     AdminError::Retriable(format!(
         "Tarn has not reported the offset at which {} failed over",
@@ -132,7 +172,7 @@ pub(crate) async fn partitions(
         state.kept = keeps_offsets.then(Kept::default);
         partitions.push(Partition {
             state,
-            key,
+            key: key.clone(),
             rules: TopicRules {
                 keeps_offsets,
                 ..topic.rules
@@ -144,6 +184,7 @@ pub(crate) async fn partitions(
             phase: candidate.phase,
             cutover: candidate.cutover,
             reverted_return: None,
+            may_lack_keys: known.unrepaired.contains(&key.0) || known.has_unmirrored(&key.0),
             other_writer: None,
             recorded,
             gap: (failover.offset).map_or(0..0, |from| from..from + i64::from(failover.offset_gap)),
@@ -188,6 +229,24 @@ pub(crate) struct Known {
     pub(crate) topics: TargetTopics,
     pub(crate) failovers: Failovers,
     pub(crate) checkpoints: BTreeMap<Key, Checkpoint>,
+    /// Once a failback has finished, the applications write to such partitions again, and the lost
+    /// records cannot be told from the new ones. So it has only those of the other topics.
+    pub(crate) unmirrored: Vec<UnmirroredPartition>,
+    /// The tables that have failed over before their repair.
+    pub(crate) unrepaired: BTreeSet<Str>,
+}
+
+impl Known {
+    /// Whether a partition of the topic has records, and exists only on Kafka.
+    pub(crate) fn has_unmirrored(&self, topic: &str) -> bool {
+        let first = self
+            .unmirrored
+            .partition_point(|it| it.topic.as_str() < topic);
+        let mut own = self.unmirrored[first..]
+            .iter()
+            .take_while(|it| it.topic == topic);
+        own.any(|partition| partition.records() > 0)
+    }
 }
 
 /// Gives each partition its stored checkpoint, or else the offset at which the logs diverge.

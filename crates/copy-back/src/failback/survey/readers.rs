@@ -46,7 +46,7 @@ pub(crate) struct Readers {
     unreadable: BTreeSet<String>,
     /// Kafka may omit groups for which the copy is more than new records.
     may_hide_groups: bool,
-    tarn_starts: BTreeMap<Key, i64>,
+    pub(crate) tarn_starts: BTreeMap<Key, i64>,
     /// For the partitions with records that only Kafka has.
     first_new: BTreeMap<Key, i64>,
 }
@@ -76,7 +76,7 @@ impl Readers {
         // Unless the logs differ, the copy is only new records for the groups that Tarn lacks.
         let is_counted = copy.lanes.map(|it| Uncounted::of(it).is_empty()).await;
         let mut differs = is_counted.values().any(|is_counted| !is_counted);
-        differs |= !context.report.unmirrored_partitions.is_empty();
+        differs |= !copy.known.unmirrored.is_empty();
         for (key, state) in &states {
             if state.kafka_only.records > 0 {
                 diverged.insert(key.clone());
@@ -166,7 +166,7 @@ impl Readers {
             let log = self.log(context, partition);
             logs.insert(partition.key.clone(), log);
         }
-        let unmirrored = &context.report.unmirrored_partitions;
+        let unmirrored = &copy.known.unmirrored;
         let mut skipping: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (id, sides) in &self.groups {
             let is_translated = copy.groups.includes(id) && !sides.is_share_group();
@@ -185,6 +185,22 @@ impl Readers {
             plan.unchecked.push(HIDDEN_GROUPS.to_owned());
         }
         skipping
+    }
+
+    /// The synced groups that read the partition, and whose offset on Kafka meets the `condition`.
+    pub(crate) fn groups_at(
+        &self,
+        copy: &Transfer,
+        key: &Key,
+        condition: impl Fn(Option<i64>) -> bool,
+    ) -> Vec<String> {
+        let mut groups = Vec::new();
+        for (id, sides) in &self.groups {
+            let on_kafka = sides.kafka_offsets.get(key).map(|(offset, _)| *offset);
+            let is_reader = copy.groups.includes(id) && sides.tarn_offsets.contains_key(key);
+            groups.extend((is_reader && condition(on_kafka)).then(|| id.to_string()));
+        }
+        groups
     }
 
     /// The groups that have a position only on Kafka, as after a reset on Tarn.
@@ -292,6 +308,9 @@ impl Sides {
                 let offset = committed.map(|(offset, _)| *offset);
                 row.repeats += partition.repeats(offset);
                 skips += partition.skips(offset);
+                let has_moved = is_translated && tarn_use != TarnUse::Unused;
+                let will_skip = has_moved && partition.skips(offset) > 0;
+                skipped.extend(will_skip.then(|| topic.to_string()));
             }
             row.skips = Some(skips);
             if row.repeats > 0 || skips > 0 {

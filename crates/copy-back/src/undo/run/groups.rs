@@ -14,7 +14,7 @@
 //!
 //! Nothing is stored. The next run decides again from the offsets on the target.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use tarn_admin::brokers::{Brokers, Group, Key, Offsets, Result};
@@ -26,7 +26,7 @@ use crate::copy::groups::{self, Groups, commit_unless_active};
 use crate::copy::records;
 use crate::undo::checkpoint::CopyState;
 use crate::undo::checks::repeats;
-use crate::undo::context::{Context, Ends, Step, TopicUndo, staging_key};
+use crate::undo::context::{Context, Ends, Logs, Step, TopicUndo, staging_key};
 use crate::undo::reader::{Deleted, Reader};
 use crate::undo::report::rows::{GroupEffect, Harm};
 use crate::undo::run::log_copy;
@@ -179,6 +179,25 @@ impl Readers {
         Ok(())
     }
 
+    /// A group reads all partitions of its topic. Where it has no offset, it would still get the
+    /// returned records after the newer ones.
+    fn add_other_partitions(&mut self, topic: &TopicUndo, logs: &Logs) {
+        let keys = (topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX);
+        let groups = self.positions.range(keys).flat_map(|(_, all)| all.keys());
+        let groups = BTreeSet::from_iter(groups.cloned());
+        for (key, state) in topic.keys().into_iter().zip(&topic.partitions) {
+            let has_newer = logs
+                .get(&key)
+                .is_some_and(|it| it.start < state.planned_end);
+            for group in groups
+                .iter()
+                .filter(|_| has_newer && !state.lost.is_empty())
+            {
+                self.position(key.clone(), group);
+            }
+        }
+    }
+
     pub(crate) async fn review(
         &mut self,
         context: &Context<'_>,
@@ -194,6 +213,11 @@ impl Readers {
         let names = Vec::from_iter(open.keys().copied());
         self.refresh(&context.target, &names).await?;
         let logs = context.target_logs(&names).await?;
+        if !context.options.accept_repeats {
+            for topic in open.values().filter(|topic| !topic.task.is_table) {
+                self.add_other_partitions(topic, &logs);
+            }
+        }
         let mut jobs = Vec::new();
         for (key, positions) in &mut self.positions {
             let Some(&topic) = open.get(&key.0) else {
