@@ -60,7 +60,7 @@ struct Tracked {
     examined: Option<markers::Examined>,
     split_brain: Option<split_brain::SplitBrain>,
     sighting: Option<usage::Sighting>,
-    /// When a failover has reverted a cutover, and the first end that the source has reported since.
+    /// When a failover has reverted a cutover, and the source's first reported end since then.
     reverted_end: Option<(i64, i64)>,
     /// When a verdict last requested the usage of the partition, epoch ms.
     usage_requested_ms: Option<i64>,
