@@ -85,12 +85,16 @@ fn balances_are_right_after_a_replay_and_the_choice_of_tarns_table() {
     bank.deposit(&dr, "carol=5");
     bank.book(&dr);
 
-    // The group has read the lost deposits on Kafka, so it skips none.
-    let report = open_choices(&tarn, "--all", &[&format!("tables {balances}")]);
+    // The group skips no deposit, but only Kafka's table has the results of the lost ones.
+    let open = [
+        format!("lostRecords {deposits}"),
+        format!("tables {balances}"),
+    ];
+    let report = open_choices(&tarn, "--all", &[&open[0], &open[1]]);
+    open_choices(&tarn, "--all --reconcile-tables", &[&open[0]]);
     assert_eq!(bank.table(&production), "alice=110 carol=110");
-    run(&tarn, "salvage m --all");
-    let replay = format!("truncated export m {deposits} --salvaged --to-topic {deposits}");
-    run(&tarn, &replay);
+    answer(&tarn, &report, "salvage");
+    answer(&tarn, &report, "--to-topic");
     bank.book(&dr);
     answer(&tarn, &report, "--reconcile-tables");
     bank.book(&production);
@@ -112,7 +116,10 @@ fn a_choice_that_opens_during_the_copy_prevents_the_cutover() {
 
     assert_eq!(running.wait(SOON * 2).unwrap().code(), Some(1));
     let output = running.output();
-    assert!(output.contains("Choice 1: Only Kafka has"), "{output}");
+    assert!(
+        output.contains("Choice 1: The failover has lost"),
+        "{output}"
+    );
     assert_eq!(committed(&production, &topic, (&topic, 0)), -1);
     dr.produce_many(&topic, 1, 1, 10, json!({}));
     failback(&tarn, &format!("--all --skip-lost {topic}"));

@@ -65,7 +65,7 @@ B commit 2
 start A1
 settle
 settle
-print failback m --all --reconcile-tables --dry-run
+print failback m --all --reconcile-tables --skip-lost t --dry-run
 ";
 
 #[test]

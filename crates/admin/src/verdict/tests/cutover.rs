@@ -36,7 +36,7 @@ fn the_applications_start_on_kafka_only_after_the_cutover_and_the_move_of_their_
         (UNFINISHED, Copying, Done, SILENT, "Kafka does not respond", FAILOVER),
         (VERIFIED, Finished, Done, SILENT, "Kafka does not respond", FAILOVER),
         // Release 0.5.0 has ended a failback without a cutover.
-        (VERIFIED, Finished, NotDone, SILENT, "Tarn still accepts writes", FAILBACK),
+        (VERIFIED, Finished, NotDone, SILENT, "Tarn accepts writes too", FAILBACK),
     ];
     for (notice, phase, cutover, source_end, words, expected) in cases {
         let verdict = after_failover(&returning(source_end), &[notice], |facts| {
