@@ -117,6 +117,11 @@ impl Tracker {
             };
             let partition = scan.partition;
             let id = LogId { topic, partition };
+            // The leader may not know yet that the topic is mirrored again. A final scan would then
+            // be the last one of a log that still grows.
+            if scan.is_final && !self.is_stopped(id) {
+                continue;
+            }
             let Some(log) = self.logs.get_mut(&id) else {
                 continue;
             };

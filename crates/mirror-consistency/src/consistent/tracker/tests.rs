@@ -559,6 +559,17 @@ fn a_transaction_that_is_torn_before_there_is_a_point_is_reported_as_a_deadlock(
 }
 
 #[test]
+fn a_final_scan_from_a_leader_with_older_metadata_does_not_end_the_scans_of_a_mirrored_topic() {
+    let mut world = with_paused_output();
+    world.paused = None;
+    world.drain();
+    let mut scan = world.scan(3, world.copied[3] as i64);
+    scan.is_final = true;
+    world.tracker.scanned(&[scan]);
+    assert!(world.tracker.scans().any(|(id, ..)| id == [3; 16]));
+}
+
+#[test]
 fn a_full_window_gives_up_the_point_before_a_gap_and_reports_that_it_is_stuck() {
     let mut world = with_paused_output();
     world.paused = None;
