@@ -16,6 +16,7 @@ use crate::client::Admin;
 use crate::describe::{Description, topics_to_unfence};
 use crate::error::AdminError;
 use crate::failback_marks::StoredOption;
+use crate::loss::PartitionLoss;
 use crate::topics::Topics;
 
 /// How long a command that has failed tries to record its rejection.
@@ -65,6 +66,7 @@ pub(crate) struct CopyPosition {
 #[derive(Deserialize)]
 struct TarnPosition {
     offset: i64,
+    epoch: i32,
 }
 
 impl CopyPosition {
@@ -104,6 +106,8 @@ pub fn returned_offset(checkpoint: &str) -> Option<i64> {
 pub struct CopyStart {
     /// The time of the failover that the checkpoint belongs to.
     pub failed_over_at_ms: i64,
+    start: i64,
+    next: TarnPosition,
     copy: Option<(i64, i64)>,
     kafka_next: i64,
     returned_at: Option<i64>,
@@ -120,6 +124,15 @@ impl CopyStart {
     pub fn offset(&self) -> i64 {
         let first_copied = self.copy.map_or(self.kafka_next, |(first, _)| first);
         first_copied.min(self.returned_at.unwrap_or(i64::MAX))
+    }
+
+    /// The leader epoch and the end offset of what was copied from Tarn's log, if the copy belongs
+    /// to an earlier failover at the same offset as the one of `loss`.
+    pub(crate) fn earlier_copy(&self, loss: &PartitionLoss) -> Option<(i32, i64)> {
+        let is_earlier = loss.failed_over_at_ms? != self.failed_over_at_ms;
+        let TarnPosition { offset, epoch } = self.next;
+        let has_copied = epoch >= 0 && offset > self.start;
+        (is_earlier && has_copied && loss.local_end == Some(self.start)).then_some((epoch, offset))
     }
 }
 

@@ -16,7 +16,7 @@ use tarn_wire::messages::salvage_mirror_topics_request::{SalvageLimit, SavedSalv
 use tarn_wire::messages::salvage_mirror_topics_response::SalvagedPartition;
 use tarn_wire::messages::{FailbackMirrorTopicsRequest, SalvageMirrorTopicsRequest};
 
-use crate::brokers::{Brokers, OPEN_TRANSACTION_REMEDY, Offsets, Result, Retry};
+use crate::brokers::{Brokers, Key, OPEN_TRANSACTION_REMEDY, Offsets, Result, Retry};
 use crate::client::Admin;
 use crate::error::AdminError;
 use crate::events::Progress;
@@ -32,6 +32,8 @@ const EXTENSIONS_MAX: usize = 100;
 const SOURCE_WAIT_MIN: Duration = Duration::from_secs(3);
 /// How long checkpoints are retried if no failback is known to have stored any.
 const UNEXPECTED_CHECKPOINTS_WAIT: Duration = Duration::from_secs(10);
+/// How long the leaders get to report the offsets of the failover.
+const LOSS_WAIT: Duration = Duration::from_secs(10);
 
 /// How a salvage runs.
 #[derive(Debug, Clone, Copy)]
@@ -274,9 +276,11 @@ impl Salvage<'_> {
         reverted: &BTreeSet<Str>,
     ) -> Result<()> {
         let mut returned = BTreeSet::new();
-        for (key, (_, checkpoint)) in self.checkpoints(!phases.is_empty()).await? {
-            let start = CopyStart::of(&checkpoint);
-            let Some(start) = start.filter(|_| self.results.contains_key(&key.0)) else {
+        let mut checkpoints = self.checkpoints(!phases.is_empty()).await?;
+        checkpoints.retain(|(topic, _), _| self.results.contains_key(topic));
+        let untruncated = self.untruncated_copies(&checkpoints).await?;
+        for (key, (_, checkpoint)) in checkpoints {
+            let Some(start) = CopyStart::of(&checkpoint) else {
                 continue;
             };
             // A broker of an earlier release would also apply the end of an earlier failback.
@@ -285,12 +289,17 @@ impl Salvage<'_> {
             if end_offset.is_some() {
                 returned.insert(key.clone());
             }
+            let (failed_over_at_ms, end_offset) = match untruncated.get(&key) {
+                // What Kafka has accepted after that copy is lost in the current failover.
+                Some(current_ms) => (*current_ms, None),
+                None => (start.failed_over_at_ms, end_offset),
+            };
             self.request.limits.push(SalvageLimit {
                 topic_name: key.0,
                 partition_index: key.1,
                 end_offset: end_offset.unwrap_or(i64::MAX),
                 written_from: start.offset(),
-                failed_over_at_ms: start.failed_over_at_ms,
+                failed_over_at_ms,
                 ..Default::default()
             });
         }
@@ -303,6 +312,45 @@ impl Salvage<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The partitions that have failed over again before the truncation of an earlier failback,
+    /// with the time of the current failover. Tarn still has the records that were copied.
+    async fn untruncated_copies(&self, checkpoints: &Offsets) -> Result<BTreeMap<Key, i64>> {
+        let mut topics = Vec::from_iter(checkpoints.keys().map(|(topic, _)| topic.to_string()));
+        topics.dedup();
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let mirror = &self.request.mirror_name;
+        let losses = self.admin.recorded_loss(mirror, &topics, LOSS_WAIT).await;
+        let (mut epochs, mut copies) = (BTreeMap::new(), BTreeMap::new());
+        for loss in losses.partitions() {
+            let key = (Str::from(loss.topic.as_str()), loss.partition);
+            if let Some((_, checkpoint)) = checkpoints.get(&key)
+                && let Some(start) = CopyStart::of(checkpoint)
+                && let Some((epoch, end)) = start.earlier_copy(loss)
+                && let Some(current_ms) = loss.failed_over_at_ms
+            {
+                epochs.insert(key.clone(), epoch);
+                copies.insert(key, (end, current_ms));
+            }
+        }
+        if copies.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let topics = Vec::from_iter(topics.iter().map(Str::from));
+        let cluster = self.tarn.cluster.clone();
+        let tarn = Brokers::new("Tarn", cluster, topics, self.tarn.retry_limit);
+        tarn.refresh().await;
+        let mut untruncated = BTreeMap::new();
+        for (key, (epoch, epoch_end)) in tarn.epoch_ends(&epochs).await? {
+            let (copy_end, current_ms) = copies[&key];
+            if epoch == epochs[&key] && epoch_end >= copy_end {
+                untruncated.insert(key, current_ms);
+            }
+        }
+        Ok(untruncated)
     }
 
     /// The failbacks of an earlier release have checkpoints, but no phase. A caller needs no

@@ -88,6 +88,33 @@ fn a_table_that_has_failed_over_before_its_repair_needs_a_choice() {
     assert!(steps.contains("preceded a repair"), "{steps}");
 }
 
+/// The topics are added to the mirror again, and Kafka fails before their truncation.
+#[test]
+fn a_salvage_leaves_out_the_copy_of_a_log_that_was_not_truncated() {
+    check(&Plan {
+        seed: 338,
+        shapes: [Single, Single],
+        has_default_mirror: true,
+        records_per_round: 3,
+        unmirrored_rounds: 1,
+        outage_rounds: 1,
+        reaction_rounds: 0,
+        forgotten: Some(Forgotten::OnKafka(Topic::Orders)),
+        second_failure: Some(failure(
+            Failure::Kafka(0),
+            Phase::After(Milestone::Move),
+            38,
+        )),
+        answers: Answers {
+            replays: true,
+            reconciles: false,
+            keeps_offsets: true,
+            copies: true,
+        },
+        ..Plan::simple()
+    });
+}
+
 #[test]
 fn a_topic_at_its_size_limit_is_mirrored_again_across_a_gap() {
     check(&Plan {
