@@ -15,5 +15,6 @@ mod new_topics;
 mod promote;
 pub(crate) mod runbook;
 mod settings;
+mod source_quotas;
 mod throttles;
 mod verify;

@@ -317,12 +317,14 @@ impl<P: FetchPolicy> Fetcher<P> {
         if is_behind {
             self.policy.busy();
         }
-        if options.acknowledges || is_behind {
+        if options.acknowledges || self.own.has_more_to_fetch() {
             return;
         }
-        let pause = self
-            .sizing
-            .pause(&options, self.assignment.partitions.len());
+        let mut pause = self.held_back.rest().saturating_sub(self.sent.at.elapsed());
+        if !is_behind {
+            let partitions = self.assignment.partitions.len();
+            pause = pause.max(self.sizing.pause(&options, partitions));
+        }
         if !pause.is_zero() {
             self.record_progress();
             let _ = tokio::time::timeout(pause, self.shared.changed()).await;

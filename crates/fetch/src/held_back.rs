@@ -5,10 +5,25 @@
 
 use std::time::Duration;
 
-use crate::stalls::{HASTY_ANSWERS, StallCounter};
+use tokio::time::Instant;
+
+use crate::pace::THROTTLED_FOR;
+use crate::stalls::{HASTY_ANSWERS, Patience, StallCounter};
 
 /// The longest pause for one throttle time of a broker.
 const THROTTLE_MAX: Duration = Duration::from_secs(30);
+/// The shortest time between the polls of a fetcher that was recently throttled.
+const REST_MIN: Duration = Duration::from_millis(100);
+/// A quota on request time counts throttled requests too, so it can give a short throttle time to
+/// every request that waits no longer than that. Under a quota on bytes, a longer wait loses the
+/// turn.
+const THROTTLED_ANSWERS: Patience = Patience {
+    free: 3,
+    first: Duration::from_millis(250),
+    max: Duration::from_millis(500),
+};
+/// Those longer waits go on for this time, also between good responses.
+const WAITS_FOR: Duration = Duration::from_secs(10);
 /// After this many empty responses in a row that came too soon, describe tells of them.
 const SHOWN_FROM: u32 = 8;
 
@@ -27,6 +42,9 @@ pub(crate) struct HeldBack {
     /// The wait that the last Fetch was given.
     wait: Duration,
     throttle_ms: i32,
+    throttled: StallCounter,
+    /// The longest recent rest, and when it was set.
+    rest: Option<(Duration, Instant)>,
     /// Something of the answer being read was used.
     moved: bool,
     hasty: StallCounter,
@@ -38,6 +56,8 @@ impl Default for HeldBack {
         HeldBack {
             wait: Duration::ZERO,
             throttle_ms: 0,
+            throttled: StallCounter::new(THROTTLED_ANSWERS),
+            rest: None,
             moved: false,
             hasty: StallCounter::new(HASTY_ANSWERS),
             pause: None,
@@ -66,10 +86,11 @@ impl HeldBack {
     /// what it left out is no news.
     pub(crate) fn end(&mut self, after: Duration, bytes: u64) -> bool {
         if self.throttle_ms > 0 {
-            let pause = Duration::from_millis(self.throttle_ms.unsigned_abs().into());
-            self.pause = Some(pause.min(THROTTLE_MAX));
+            let time = Duration::from_millis(self.throttle_ms.unsigned_abs().into());
+            self.pause = Some((time + self.lengthen_rest(time)).min(THROTTLE_MAX));
             return false;
         }
+        self.throttled.moved();
         if self.moved || bytes > 0 || after >= self.wait / 2 {
             self.hasty.moved();
             return true;
@@ -79,9 +100,29 @@ impl HeldBack {
         self.pause.is_none()
     }
 
+    /// Follows a throttled response. Returns how long to wait beyond its throttle time.
+    fn lengthen_rest(&mut self, throttle_time: Duration) -> Duration {
+        let is_short = throttle_time < THROTTLED_ANSWERS.first;
+        let rest = is_short.then(|| self.throttled.nothing_moved());
+        let rest = rest.flatten().unwrap_or(REST_MIN);
+        if rest >= self.rest() {
+            self.rest = Some((rest, Instant::now()));
+        }
+        let is_needed = |it: &(Duration, Instant)| it.0 > REST_MIN && it.1.elapsed() < WAITS_FOR;
+        self.rest
+            .filter(is_needed)
+            .map_or(Duration::ZERO, |it| it.0)
+    }
+
     /// Whether the broker ignores this connection for longer than the pause lasts.
     pub(crate) fn outlasts_pause(&self) -> bool {
         Duration::from_millis(self.throttle_ms.unsigned_abs().into()) > THROTTLE_MAX
+    }
+
+    /// The shortest time between polls, so that few requests carry the same records.
+    pub(crate) fn rest(&self) -> Duration {
+        let recent = self.rest.filter(|it| it.1.elapsed() < THROTTLED_FOR);
+        recent.map_or(Duration::ZERO, |it| it.0)
     }
 
     /// How long to wait before the next Fetch.

@@ -8,7 +8,7 @@
 //!
 //! The engine owns fetch sessions ([`FetchSession`], KIP-227), how much one Fetch asks for
 //! (`sizing`), the pauses after responses that bring nothing (`held_back`), rates ([`Throttle`]),
-//! how readers share them ([`SharedRate`]), and the order in which partitions catch up
+//! how readers share them ([`SharedRate`], `pace`), and the order in which partitions catch up
 //! ([`CatchUpOrder`]). A [`RangeReader`] reads backlogs from a distant broker over a
 //! [`ConnectionPool`].
 //!
@@ -29,6 +29,7 @@ mod fetcher;
 mod held_back;
 mod live;
 mod manager;
+mod pace;
 mod placement;
 mod policy;
 mod pool;

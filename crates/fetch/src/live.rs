@@ -18,13 +18,16 @@ use crate::throttle::{BATCHES_MIN, OVERLAP_BATCHES_MIN};
 pub const LIVE_LAG_MAX: Duration = Duration::from_secs(30);
 /// Live partitions are late from this lag.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
-const YIELD_MIN: Duration = Duration::from_millis(250);
+
 /// They have room for what they get in this time, and for at least so many batches.
 const LIVE_ROOM: Duration = Duration::from_secs(1);
 const LIVE_BATCHES_MIN: u16 = 4;
 /// If a backlog gets one batch in so many round trips, a cut batch costs more than a request for
 /// each batch.
 const ROUND_TRIPS_PER_BATCH: u32 = 8;
+/// Among many live partitions, a backlog is seldom the first with records. After so many responses
+/// without it, it gets room for whole batches.
+pub(crate) const PASSED_OVER_MAX: u32 = 2;
 /// Batches that seem equal can differ by one part in so many.
 const BATCH_TOLERANCE: i32 = 16;
 
@@ -35,7 +38,7 @@ pub(crate) struct Part<R> {
     pub(crate) bytes: u64,
     rate: R,
     /// The largest average batch of a partition in the last response that had one.
-    batch_bytes: i32,
+    pub(crate) batch_bytes: i32,
 }
 
 impl<R> Part<R> {
@@ -71,6 +74,8 @@ pub(crate) struct Division {
     /// When the last response began that left no live partition behind.
     complete_at: Option<Instant>,
     answered_at: Option<Instant>,
+    /// The responses in a row that have left out a backlog that was requested.
+    pub(crate) passed_over: u32,
     /// The shortest wait for a response.
     round_trip: Option<Duration>,
 }
@@ -85,11 +90,25 @@ impl Division {
         self.late_at = Some(self.late_at.map_or(late_at, |it| it.min(late_at)));
     }
 
-    /// If live partitions are late, how long other reads wait. If some are left behind, that is
-    /// until about the next response.
-    pub(crate) fn yield_time(&self, is_live_behind: bool, now: Instant) -> Option<Duration> {
-        let cycle = is_live_behind.then_some(now - self.answered_at?);
-        (now >= self.late_at?).then(|| cycle.unwrap_or_default().max(YIELD_MIN))
+    /// Whether live partitions of the current response are late.
+    pub(crate) fn is_late(&self, now: Instant) -> bool {
+        self.late_at.is_some_and(|at| now >= at)
+    }
+
+    /// The time since the last complete response.
+    pub(crate) fn cycle(&self, now: Instant) -> Duration {
+        self.answered_at.map_or(Duration::ZERO, |at| now - at)
+    }
+
+    /// Whether live partitions are late because the fetcher has had no response.
+    pub(crate) fn is_overdue(&self, now: Instant) -> bool {
+        self.cycle(now) > LAG_MAX && self.live.rate.bytes_in(LIVE_LAG_MAX, now) > 0
+    }
+
+    /// The bytes that the fetcher has recently got in this time.
+    pub(crate) fn bytes_in(&self, time: Duration, now: Instant) -> i32 {
+        let live = self.live.rate.bytes_in(time, now);
+        live.saturating_add(self.backlogs.rate.bytes_in(time, now))
     }
 
     /// The current response has so many bytes of a partition.
@@ -125,7 +144,13 @@ impl Division {
     }
 
     /// The room for backlogs, which is at most `bytes_max`.
-    pub(crate) fn backlog_bytes(&self, bytes_max: i32, needs_batches: bool, now: Instant) -> i32 {
+    pub(crate) fn backlog_bytes(
+        &self,
+        bytes_max: i32,
+        needs_batches: bool,
+        is_throttled: bool,
+        now: Instant,
+    ) -> i32 {
         let backlogs = &self.backlogs;
         let bytes = backlogs.rate.other_read_bytes(now);
         if needs_batches {
@@ -136,6 +161,8 @@ impl Division {
         }
         let round_trips = self.round_trip.unwrap_or_default() * ROUND_TRIPS_PER_BATCH;
         let count_min = match backlogs.rate.bytes_in(round_trips, now) < backlogs.batch_bytes {
+            _ if self.passed_over >= PASSED_OVER_MAX => 1,
+            true if is_throttled => LIVE_BATCHES_MIN,
             true => BATCHES_MIN,
             false => 2,
         };

@@ -339,8 +339,9 @@ pub trait FetchPolicy: Send + Sync + 'static {
         None
     }
 
-    /// What all readers of the same cluster share. Read together with the throttles.
-    fn shared_rate(&self) -> Arc<SharedRate> {
+    /// What all readers of the fetcher's broker share. Read together with the throttles.
+    fn shared_rate(&self, key: FetcherKey) -> Arc<SharedRate> {
+        let _ = key;
         Arc::default()
     }
 

@@ -1,21 +1,20 @@
-//! The rule by which readers share a limited rate: other reads get what live partitions leave, but
-//! always a small share. Pure but for a lock.
+//! The rule by which readers share a limited rate: other reads get what live partitions leave.
+//! Pure but for a lock.
 //!
-//! The limit is a throttle, or whatever limits a source: its link or a quota. Other reads are those
-//! of backlogs, verifications and repairs. They are short, so that live partitions soon get their
-//! turn ([`RecentRate`]), and they wait while a live partition is late ([`SharedRate`]).
-//!
-//! Kafka enforces a quota over a window of 11 s. A burst that fills the window holds up all readers
-//! until it has left the window. So once a quota is met, other reads are spread evenly.
+//! The limit is a throttle, the link to a source, or a quota of one of its brokers. Other reads are
+//! those of backlogs, verifications and repairs. They are short, so that live partitions soon get
+//! their turn ([`RecentRate`]). They wait while a live partition is late, except for a small share
+//! ([`SharedRate`]). Under a quota, they also keep to a [`Pace`].
 //!
 //! Guards M-88.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tarn_client::RateLimiter;
 use tokio::time::Instant;
+
+use crate::pace::Pace;
 
 /// The rule applies for so long after the last records of a live partition.
 const LIVE_FOR: Duration = Duration::from_secs(60);
@@ -26,76 +25,49 @@ const YIELD_MAX: Duration = Duration::from_secs(30);
 /// How often a reader that waits checks again.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
-/// Kafka's default window for quotas, and the length of its samples.
-pub(crate) const QUOTA_WINDOW: Duration = Duration::from_secs(11);
-const SAMPLE: Duration = Duration::from_secs(1);
-/// What other reads got in a full window is spread over this time, which leaves some room.
-const SPREAD_OVER: Duration = Duration::from_secs(12);
-/// After this time, other reads try again how much the quota allows.
-const SPREAD_FOR: Duration = Duration::from_secs(60);
-
 /// Beside live partitions, another read requests what its reader gets in this time.
 const OTHER_READ: Duration = Duration::from_millis(500);
 const OTHER_READ_BYTES_MIN: i32 = 256 << 10;
 
-/// What the readers under one limit know of each other.
+/// What the readers of one broker, or those under one throttle, know of each other.
 #[derive(Debug, Default)]
-pub struct SharedRate(Mutex<State>);
+pub struct SharedRate {
+    /// All brokers of a source have the same.
+    link: Arc<Mutex<Precedence>>,
+    pace: Mutex<Pace>,
+}
 
 #[derive(Debug, Default)]
-struct State {
+struct Precedence {
     live_until: Option<Instant>,
     late_until: Option<Instant>,
     /// The bytes that live partitions get before other reads may take their small share.
     owed_to_live: u64,
-    /// The start and the bytes of each sample of other reads in the quota's window.
-    samples: VecDeque<(Instant, u64)>,
-    spread: Option<Spread>,
-}
-
-/// The pace of other reads under a quota.
-#[derive(Debug)]
-struct Spread {
-    limiter: RateLimiter,
-    until: Instant,
-}
-
-impl State {
-    fn spread(&mut self, now: Instant) -> Option<&mut Spread> {
-        self.spread.as_mut().filter(|it| now < it.until)
-    }
-
-    fn is_within_quota(&mut self, now: Instant) -> bool {
-        self.spread(now)
-            .is_none_or(|it| it.limiter.available(now) >= 0.0)
-    }
-
-    fn has_room(&mut self, now: Instant) -> bool {
-        self.late_until < Some(now) && self.is_within_quota(now)
-    }
-
-    fn expire_samples(&mut self, now: Instant) {
-        self.samples
-            .retain(|&(start, _)| now < start + QUOTA_WINDOW);
-    }
 }
 
 impl SharedRate {
-    /// Whether live partitions have had records recently.
+    /// The rate of another broker behind the same link.
+    pub fn on_same_link(&self) -> Arc<SharedRate> {
+        Arc::new(SharedRate {
+            link: self.link.clone(),
+            pace: Mutex::default(),
+        })
+    }
+
+    /// Whether live partitions may wait for other reads. Under a quota, those of other nodes do.
     pub fn has_live(&self, now: Instant) -> bool {
-        self.0.lock().live_until > Some(now)
+        self.link.lock().live_until > Some(now) || self.pace.lock().is_throttled(now)
     }
 
     /// Whether a read that is not for live partitions may be requested.
     pub(crate) fn admits(&self, now: Instant) -> bool {
-        let mut state = self.0.lock();
-        state.owed_to_live == 0 || state.has_room(now)
+        let link = self.link.lock();
+        (link.owed_to_live == 0 || link.late_until < Some(now)) && self.admits_range(now)
     }
 
     /// The same for ranges, whose pool gives way to late partitions by using fewer connections.
     pub(crate) fn admits_range(&self, now: Instant) -> bool {
-        let mut state = self.0.lock();
-        state.owed_to_live == 0 || state.is_within_quota(now)
+        self.pace.lock().admits(now)
     }
 
     /// Waits until a read that is not for live partitions may be requested.
@@ -116,9 +88,9 @@ impl SharedRate {
     /// Counts bytes of live partitions.
     pub(crate) fn count_live(&self, bytes: u64, now: Instant) {
         if bytes > 0 {
-            let mut state = self.0.lock();
-            state.live_until = Some(now + LIVE_FOR);
-            state.owed_to_live = state.owed_to_live.saturating_sub(bytes);
+            let mut link = self.link.lock();
+            link.live_until = Some(now + LIVE_FOR);
+            link.owed_to_live = link.owed_to_live.saturating_sub(bytes);
         }
     }
 
@@ -127,58 +99,34 @@ impl SharedRate {
         if bytes == 0 {
             return;
         }
-        let mut state = self.0.lock();
-        if state.has_room(now) {
-            state.owed_to_live = 0;
+        let mut link = self.link.lock();
+        if link.late_until < Some(now) {
+            link.owed_to_live = 0;
         }
-        state.owed_to_live += bytes * LIVE_PER_OTHER_MAX;
-        if let Some(spread) = state.spread(now) {
-            spread.limiter.record(bytes, now);
-        }
-        state.expire_samples(now);
-        match state.samples.back_mut() {
-            Some((start, sum)) if now < *start + SAMPLE => *sum += bytes,
-            _ => state.samples.push_back((now, bytes)),
-        }
+        link.owed_to_live += bytes * LIVE_PER_OTHER_MAX;
+        self.pace.lock().count(bytes, now);
     }
 
-    /// A live partition is late, and other reads wait for this time.
+    /// A live partition is late, and other reads wait for this time. If a quota of its broker is
+    /// the cause, reads from other brokers go on.
     pub(crate) fn yield_for(&self, time: Duration, now: Instant) {
-        let mut state = self.0.lock();
-        state.late_until = state.late_until.max(Some(now + time.min(YIELD_MAX)));
+        let until = now + time.min(YIELD_MAX);
+        let (mut link, mut pace) = (self.link.lock(), self.pace.lock());
+        match pace.is_throttled(now) {
+            true => pace.hold(until),
+            false => link.late_until = link.late_until.max(Some(until)),
+        }
     }
 
-    /// A quota has throttled a response of any reader.
-    pub fn throttled(&self, throttle_ms: i32, now: Instant) {
-        if !self.has_live(now) {
-            return;
-        }
-        // Live partitions wait for the throttle time too, and must then have the first turn.
-        let time = Duration::from_millis(throttle_ms.unsigned_abs().into());
-        self.yield_for(time * 2 + SAMPLE, now);
-        let mut state = self.0.lock();
-        if state.spread(now).is_some() {
-            return;
-        }
-        state.expire_samples(now);
-        let bytes: u64 = state.samples.iter().map(|it| it.1).sum();
-        let rate = bytes as f64 / SPREAD_OVER.as_secs_f64();
-        let Some(&(start, _)) = state.samples.front() else {
-            return;
-        };
-        // A burst in the window becomes a debt, which lasts until the burst has left the window.
-        let mut limiter = RateLimiter::empty(rate, OTHER_READ, start);
-        for &(at, bytes) in &state.samples {
-            limiter.record(bytes, at);
-        }
-        state.owed_to_live = bytes * LIVE_PER_OTHER_MAX;
-        let until = now + SPREAD_FOR;
-        state.spread = Some(Spread { limiter, until });
+    /// A quota of the broker has throttled a response of any reader.
+    pub fn throttled(&self, now: Instant) {
+        self.pace.lock().throttled(now);
     }
 }
 
 /// The rate that one reader has got in about so many seconds, whatever has limited it. The default
-/// is a quota's window, so that a burst cannot lead to a response that takes seconds of the quota.
+/// is Kafka's default window for quotas, so that a burst cannot lead to a response that takes
+/// seconds of the quota.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecentRate<const SECONDS: u32 = 11> {
     bytes_per_second: f64,
@@ -192,7 +140,7 @@ impl<const SECONDS: u32> RecentRate<SECONDS> {
         self.at = Some(now);
     }
 
-    fn at(&self, now: Instant) -> f64 {
+    pub(crate) fn at(&self, now: Instant) -> f64 {
         let elapsed = self.at.map_or(Duration::ZERO, |at| now - at);
         self.bytes_per_second * (-elapsed.as_secs_f64() / f64::from(SECONDS)).exp()
     }

@@ -5,16 +5,19 @@
 //! the same size.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::shared_rate::QUOTA_WINDOW;
 use crate::sizing::RESPONSE_BYTES_MAX;
 
 /// What the Java consumer requests per partition, so what brokers are tuned to serve.
 const USUAL_BYTES: i32 = 1 << 20;
-/// Limits go below that, down to this, when no record has arrived for longer than a quota's window.
+/// The same for a response under a quota.
+const THROTTLED_BYTES: i32 = 256 << 10;
+/// Limits go below those, down to this, when no record has arrived for [`STARVED_AFTER`].
 const BYTES_MIN: i32 = 16 << 10;
+const STARVED_AFTER: Duration = Duration::from_secs(11);
 const SHRINK_FACTOR: i32 = 4;
 /// A limit doubles after this many responses with records.
 const GROW_AFTER: u32 = 8;
@@ -47,17 +50,28 @@ impl SizeLimits {
             .map_or(bytes, |it| it.bytes.min(bytes))
     }
 
-    /// A request for `requested` bytes returned no records. Returns the next size.
-    pub(crate) fn withheld(&mut self, scope: Scope, requested: i32, now: Instant) -> i32 {
-        let since = *self.withheld_since.get_or_insert(now);
-        let floor = if now - since > QUOTA_WINDOW {
-            BYTES_MIN
-        } else {
-            USUAL_BYTES
-        };
-        let bytes = self.apply(scope, (requested / SHRINK_FACTOR).max(floor));
+    /// A request for `requested` bytes of a partition returned no records. Returns the next size.
+    pub(crate) fn withheld(&mut self, index: usize, requested: i32, now: Instant) -> i32 {
+        let scope = Scope::Partition(index);
+        let bytes = (requested / SHRINK_FACTOR).max(self.floor(USUAL_BYTES, now));
+        let bytes = self.apply(scope, bytes);
         self.limits.insert(scope, Limit { bytes, served: 0 });
         bytes.min(requested)
+    }
+
+    /// A quota has withheld a response. The next one still has room for `needed` bytes.
+    pub(crate) fn throttled(&mut self, needed: i32, now: Instant) {
+        let bytes = needed.max(self.floor(THROTTLED_BYTES, now));
+        let limit = Limit { bytes, served: 0 };
+        self.limits.insert(Scope::Response, limit);
+    }
+
+    fn floor(&mut self, usual: i32, now: Instant) -> i32 {
+        let since = *self.withheld_since.get_or_insert(now);
+        match now - since > STARVED_AFTER {
+            true => BYTES_MIN,
+            false => usual,
+        }
     }
 
     /// Records arrived.
@@ -89,9 +103,9 @@ mod tests {
     fn a_limit_falls_in_two_stages_and_is_lifted_when_records_arrive() {
         let (mut limits, now) = (SizeLimits::default(), Instant::now());
         let (slow, mut size) = (Scope::Partition(1), RESPONSE_BYTES_MAX);
-        for (at, floor) in [(now, USUAL_BYTES), (now + QUOTA_WINDOW * 2, BYTES_MIN)] {
+        for (at, floor) in [(now, USUAL_BYTES), (now + STARVED_AFTER * 2, BYTES_MIN)] {
             for _ in 0..10 {
-                size = limits.withheld(slow, size, at);
+                size = limits.withheld(1, size, at);
             }
             assert_eq!(limits.apply(slow, i32::MAX), floor);
         }

@@ -135,7 +135,7 @@ impl Sizing {
         };
         let mut pause = Duration::ZERO;
         if last.bytes > 0 && !Self::is_full(last) {
-            pause = options.linger.saturating_sub(last.waited);
+            pause = options.linger.saturating_sub(last.waited + last.receiving);
         }
         let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
         if last.bytes <= REST_BYTES_MAX && partitions >= REST_PARTITIONS_MIN {
@@ -310,11 +310,14 @@ mod tests {
             (70, 500, 1_000, 0),
         ] {
             let mut sizing = Sizing::new(None);
-            sizing.answered(answer(waited_ms, 1, bytes));
+            sizing.answered(answer(waited_ms, 0, bytes));
             let pause = sizing.pause(&options, partitions);
             let case = (waited_ms, bytes, partitions);
             assert_eq!(pause.as_millis(), pause_ms, "{case:?}");
         }
+        let mut sizing = Sizing::new(None);
+        sizing.answered(answer(5, 15, 500));
+        assert_eq!(sizing.pause(&options, 1).as_millis(), 5, "receiving counts");
     }
 
     fn options(quiet_wait_ms_max: i32) -> FetchOptions {

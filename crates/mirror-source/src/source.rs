@@ -177,7 +177,8 @@ pub struct SourceClient {
     reach: Arc<Reach>,
     lookups: Lookups,
     pools: Mutex<BTreeMap<NodeId, ConnectionPool>>,
-    pub(crate) shared_rate: Arc<SharedRate>,
+    /// The pool of each broker has a rate on this link.
+    link: SharedRate,
     pub(crate) comparisons: Comparisons,
     /// Topics that a listing of all topics lacked, and when.
     unlisted: Mutex<BTreeMap<Str, tokio::time::Instant>>,
@@ -194,7 +195,7 @@ impl SourceClient {
             reach: Reach::new(),
             lookups: Lookups::default(),
             pools: Mutex::default(),
-            shared_rate: Arc::default(),
+            link: SharedRate::default(),
             comparisons: Comparisons::new(),
             unlisted: Mutex::default(),
         }

@@ -2,12 +2,13 @@
 //! fetcher. The decisions are in [`crate::throttle`], [`crate::catch_up`] and [`crate::live`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::Fetcher;
 use crate::catch_up::{CatchUp, Window};
-use crate::live::Division;
+use crate::live::{Division, PASSED_OVER_MAX};
 use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
 use crate::throttle::{Demand, Throttling};
@@ -19,13 +20,16 @@ const WINDOW_RESPONSES: i64 = 2;
 /// A response that may begin with a batch that is here already keeps room for a few large batches.
 const OVERLAPPING_BYTES_MIN: i32 = 4 << 20;
 
+/// The shortest wait of other reads for live partitions.
+const YIELD_MIN: Duration = Duration::from_millis(250);
+
 /// What holds partitions of a fetcher back on our side.
 #[derive(Default)]
 pub(super) struct OwnLimits {
     pub(super) throttling: Throttling,
     pub(super) catch_up: CatchUp,
     pub(super) division: Division,
-    /// Of the source's link and its quota.
+    /// Of the link and the broker's quota.
     pub(super) source: Arc<SharedRate>,
     /// The room for backlogs in the next response, if it is divided. With 0, they wait.
     pub(super) backlog_bytes_max: Option<i32>,
@@ -49,11 +53,28 @@ impl OwnLimits {
         self.backlog_bytes_max == Some(0)
     }
 
-    /// Makes other reads wait if live partitions of the current response are late.
-    pub(super) fn report_lateness(&self, is_live_behind: bool, now: Instant) {
-        let Some(time) = self.division.yield_time(is_live_behind, now) else {
-            return;
-        };
+    /// Whether a partition is behind that the next Fetch may request.
+    pub(super) fn has_more_to_fetch(&self) -> bool {
+        (self.catch_up.is_behind() && self.admits(Instant::now())) || self.is_live_behind()
+    }
+
+    fn is_live_behind(&self) -> bool {
+        let catch_up = &self.catch_up;
+        catch_up.all_behind().any(|it| catch_up.is_live(it))
+    }
+
+    fn admits(&self, now: Instant) -> bool {
+        self.shared_rates().all(|it| it.admits(now))
+    }
+
+    /// Makes other reads wait for `time` if live partitions of the current response are late.
+    pub(super) fn report_lateness(&self, time: Duration, now: Instant) {
+        if self.division.is_late(now) {
+            self.make_others_yield(time.max(YIELD_MIN), now);
+        }
+    }
+
+    fn make_others_yield(&self, time: Duration, now: Instant) {
         // Readers that are not under a throttle take nothing from it.
         let reached = Vec::from_iter(self.throttling.all().filter(|it| it.is_reached(now)));
         if reached.is_empty() {
@@ -82,13 +103,17 @@ impl<P: FetchPolicy> Fetcher<P> {
         if !self.knows_own_limits() {
             self.own.nudges_seen = Some(self.shared.nudges());
             self.own.catch_up.order = self.policy.catch_up_order();
-            self.own.source = self.policy.shared_rate();
+            self.own.source = self.policy.shared_rate(self.key);
             let throttles = self.policy.throttles(&self.assignment.partitions);
             self.own.throttling.configure(throttles);
         }
-        let Some(wait) = self.own.throttling.wait(Instant::now()) else {
+        let now = Instant::now();
+        let Some(wait) = self.own.throttling.wait(now) else {
             return true;
         };
+        if self.own.division.is_overdue(now) {
+            self.own.make_others_yield(wait + YIELD_MIN, now);
+        }
         self.record_progress();
         self.policy.partitions_wait();
         let _ = tokio::time::timeout(wait, self.shared.changed()).await;
@@ -117,7 +142,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         };
         let mut bytes_max = own.throttling.bytes_max(demand, now).min(served_max);
         let is_throttled = own.throttling.is_on();
-        let yields = demand.is_behind && !own.shared_rates().all(|it| it.admits(now));
+        let yields = demand.is_behind && !own.admits(now);
         own.backlog_bytes_max = yields.then_some(0);
         // Partitions count as lagging until a response has mentioned them.
         let is_short = is_throttled || served_max < unthrottled || self.lagging.count > 0;
@@ -125,7 +150,8 @@ impl<P: FetchPolicy> Fetcher<P> {
             let (division, is_new) = (&own.division, own.catch_up.is_new());
             // Without a session, a backlog is seldom the first partition with records.
             let needs_batches = demand.may_overlap || !(is_new || self.told.session.is_open());
-            let backlogs = || division.backlog_bytes(bytes_max, needs_batches, now);
+            let rests = !self.held_back.rest().is_zero();
+            let backlogs = || division.backlog_bytes(bytes_max, needs_batches, rests, now);
             let backlogs = *own.backlog_bytes_max.get_or_insert_with(backlogs);
             let live_max = own.throttling.bytes_per_second().min(served_max);
             let live = division.live_bytes(if is_new { 0 } else { live_max }, now);
@@ -133,6 +159,11 @@ impl<P: FetchPolicy> Fetcher<P> {
                 bytes_max.min(OVERLAPPING_BYTES_MIN)
             } else {
                 1
+            };
+            // A backlog that comes first gets a whole batch, which must not take the others' room.
+            let backlogs = match backlogs {
+                1 if live > 1 => division.backlogs.batch_bytes,
+                bytes => bytes,
             };
             bytes_max = backlogs.saturating_add(live).min(served_max).max(bytes_min);
         }
@@ -157,7 +188,11 @@ impl<P: FetchPolicy> Fetcher<P> {
         if let Some(bytes_max) = self.own.backlog_bytes_max {
             (answer.asked_bytes, answer.bytes) = (bytes_max, self.own.division.backlogs.bytes);
         }
-        self.own.yields() || (answer.bytes > 0 && Sizing::is_full(answer))
+        // A backlog whose limit is one byte gets nothing behind live partitions.
+        let division = &self.own.division;
+        let is_crowded = division.live.bytes > 0 && division.passed_over < PASSED_OVER_MAX;
+        let waits = self.own.yields() || (self.own.backlog_bytes_max == Some(1) && is_crowded);
+        waits || (answer.bytes > 0 && Sizing::is_full(answer))
     }
 
     /// Tells the other readers what a complete response has brought, and whether they must wait.
@@ -167,8 +202,14 @@ impl<P: FetchPolicy> Fetcher<P> {
             rate.count_live(own.division.live.bytes, now);
             rate.count_other(own.division.backlogs.bytes, now);
         }
-        let is_live_behind = own.catch_up.all_behind().any(|it| own.catch_up.is_live(it));
-        own.report_lateness(is_live_behind, now);
+        let is_live_behind = own.is_live_behind();
+        // Those that are left behind need about as long for the next response.
+        own.report_lateness(own.division.cycle(now) * u32::from(is_live_behind), now);
+        let is_left_out = own.catch_up.admitted().any(|it| !own.catch_up.is_live(it));
+        own.division.passed_over = match is_left_out && own.division.backlogs.bytes == 0 {
+            true => own.division.passed_over.saturating_add(1),
+            false => 0,
+        };
         own.division.answered(answer, is_live_behind, now);
     }
 }

@@ -169,7 +169,8 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     fn wait_ms(&self, options: FetchOptions) -> i32 {
         if self.own.yields() {
-            return options.wait_ms_max.min(RETURN_WAIT.as_millis() as i32);
+            let wait = RETURN_WAIT.max(self.held_back.rest() * 2);
+            return options.wait_ms_max.min(wait.as_millis() as i32);
         }
         if self.own.catch_up.has_waiting() {
             // If those that are asked for have nothing, others have.

@@ -17,6 +17,8 @@ use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Moment, Requested
 const SESSION_LOSSES_MAX: u32 = 5;
 /// Pause before the next session, when the one before was refused too.
 const SESSION_LOST_WAIT: Duration = Duration::from_millis(100);
+/// A limit after a throttled response leaves room for what is fetched in so many rests.
+const ROOM_RESTS: f64 = 2.5;
 /// A response that takes longer than this to arrive would gain from more connections.
 const SLOW_RESPONSE: Duration = Duration::from_millis(200);
 
@@ -127,7 +129,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                     self.held_back.begin(header.throttle_time_ms);
                     if header.throttle_time_ms > 0 {
                         self.policy.throttled(self.key, header.throttle_time_ms);
-                        self.own.source.throttled(header.throttle_time_ms, begun);
+                        self.own.source.throttled(begun);
                     }
                     self.header(connection, &header).await?;
                 }
@@ -228,9 +230,11 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Requests less where the response had room for records that the broker has and did not send.
     fn limit_withheld(&mut self, answer: Answer) {
         let (is_empty, now) = (answer.bytes == 0, self.response.begun);
-        if is_empty && matches!(self.held_back.reason(), Some(HeldBackReason::Throttled(_))) {
-            self.size_limits
-                .withheld(Scope::Response, answer.asked_bytes, now);
+        if matches!(self.held_back.reason(), Some(HeldBackReason::Throttled(_))) {
+            // A small response fits into the quota before other reads have taken its room.
+            let time = self.held_back.rest().mul_f64(ROOM_RESTS);
+            let needed = self.own.division.bytes_in(time, now);
+            self.size_limits.throttled(needed, now);
             return;
         }
         // A small response often has no room for another batch.
@@ -242,9 +246,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                 && let Some(request) = self.told.session.asked(index)
             {
                 let requested = request.bytes_max.min(answer.asked_bytes);
-                let bytes = self
-                    .size_limits
-                    .withheld(Scope::Partition(index), requested, now);
+                let bytes = self.size_limits.withheld(index, requested, now);
                 self.told.touched.push(index);
                 self.policy
                     .withheld(&self.assignment.partitions[index], bytes);
@@ -337,7 +339,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         if self.response.received.instant > self.response.slow_after {
             self.policy.busy();
             let now = self.response.received.instant;
-            self.own.report_lateness(false, now);
+            self.own.report_lateness(Duration::ZERO, now);
         }
     }
 

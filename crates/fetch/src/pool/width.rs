@@ -34,8 +34,7 @@ const COLLAPSE_SHARE: f64 = 0.8;
 const COLLAPSE_RETRY_MAX: Duration = Duration::from_secs(40);
 /// Connections that were not needed for this long are closed.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
-/// Kafka measures a quota over this time.
-const QUOTA_WINDOW: Duration = Duration::from_secs(11);
+
 /// One connection in so many is kept for live partitions. The pool can still be saturated.
 const RESERVED_EVERY: usize = 8;
 
@@ -160,9 +159,7 @@ impl Width {
         if self.connections > max {
             self.shrink(max, Duration::ZERO, PoolLimit::Configured);
         } else if sample.is_throttled {
-            if !matches!(self.hold, Some((_, PoolLimit::Quota))) {
-                self.shrink(self.connections / 2, QUOTA_WINDOW, PoolLimit::Quota);
-            }
+            // The pace of the reads leaves connections unused, which are closed after a while.
             self.limit = Some(PoolLimit::Quota);
         } else if sample.busy.as_secs_f64() >= capacity * SATURATED_FROM {
             self.saturated(sample, max);
@@ -422,18 +419,16 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_halves_the_pool_once_in_each_of_its_windows() {
+    fn a_pool_does_not_grow_while_it_is_throttled() {
         let mut width = Width::new(0, 64);
         let throttled = Sample {
             is_throttled: true,
-            ..sample(8, 8)
+            ..sample(16, 16)
         };
-        for expected in [8, 4, 2, 1, 0] {
-            for _ in 0..12 {
-                width.sampled(throttled, 64);
-                assert_eq!(width.connections, expected);
-            }
+        for _ in 0..12 {
+            width.sampled(throttled, 64);
         }
+        assert_eq!(width.connections, START_MIN);
         assert_eq!(width.limit, Some(PoolLimit::Quota));
     }
 

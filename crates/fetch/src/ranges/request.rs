@@ -82,7 +82,7 @@ pub(super) async fn fetch(
     let is_throttled = throttle_ms > 0;
     if is_throttled {
         pool.observe_throttle(throttle_ms);
-        pool.shared_rate.throttled(throttle_ms, Instant::now());
+        pool.shared_rate.throttled(Instant::now());
     }
     lease.give_back(connection);
     Some(Exchange {

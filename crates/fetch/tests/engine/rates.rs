@@ -1,26 +1,26 @@
 //! Live partitions beside a backlog under each kind of limit, with inputs from a seeded generator.
 
 mod mirror;
+mod quota;
+mod site;
 mod source;
+mod under_quotas;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tarn_fetch::{FetchedPartition, FetcherKey, FetcherManager, Throttle};
-use tarn_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use mirror::{Mirror, Partition};
-use source::{Log, Source};
+use mirror::Partition;
+use site::{Limits, Setup, Site, Topic, in_virtual_time};
+use source::Log;
 
 const SEEDS: u64 = 16;
 /// The rate of a link that is not the limit, as a multiple of the limit.
 const FAST_LINK: f64 = 20.0;
-/// The backlog is added when live partitions have filled a quota's window.
 const LIVE_ALONE: Duration = Duration::from_secs(12);
-/// In this time a backlog fills a quota's window, and its burst leaves the window again.
-const START: Duration = Duration::from_secs(18);
+/// Live partitions are current again so long after a backlog has been added.
+const START: Duration = Duration::from_secs(15);
 
 const DOWNTIME: Duration = Duration::from_secs(3);
 
@@ -28,7 +28,6 @@ const DOWNTIME: Duration = Duration::from_secs(3);
 enum Limit {
     Link,
     Throttle,
-    Quota,
 }
 
 struct Random(u64);
@@ -42,13 +41,6 @@ impl Random {
     }
 }
 
-/// The partitions of one kind, and the average size of their batches.
-#[derive(Clone, Copy, Debug)]
-struct Topic {
-    partitions: u32,
-    batch_bytes: usize,
-}
-
 #[derive(Clone, Copy, Debug)]
 struct Case {
     limit: Limit,
@@ -57,12 +49,9 @@ struct Case {
     live_share: f64,
     live: Topic,
     backlog: Topic,
-    is_uneven: bool,
     /// The time in which the limit would carry the backlog and the live records.
     seconds: f64,
-    fetchers: i32,
-    round_trip_ms: u64,
-    linger_ms: u64,
+    setup: Setup,
     /// The mirror restarts when the backlog is added.
     restarts: bool,
 }
@@ -79,24 +68,18 @@ struct Outcome {
 impl Case {
     fn drawn(limit: Limit, seed: u64) -> Case {
         let mut random = Random(seed * 3 + limit as u64);
-        let is_uneven = random.pick(&[false, true]);
-        let largest = if is_uneven { 770_000 } else { 1_000_000 };
-        let mut topic = |partitions: &[u32]| Topic {
-            partitions: random.pick(partitions),
-            batch_bytes: random.pick(&[16_000, 50_000, 200_000, 550_000, largest]),
-        };
         Case {
-            live: topic(&[1, 1, 3, 20]),
-            backlog: topic(&[1, 4, 48]),
+            live: Topic::drawn(&mut random, &[1, 1, 3, 20]),
+            backlog: Topic::drawn(&mut random, &[1, 4, 48]),
             limit,
             bytes_per_second: random.pick(&[5e6, 5e6, 7e6, 12e6]),
             live_share: random.pick(&[0.05, 0.2, 0.4, 0.66, 0.66]),
-            is_uneven,
-            // Long enough for other reads to try the quota a second time.
-            seconds: if limit == Limit::Quota { 75.0 } else { 25.0 },
-            fetchers: random.pick(&[1, 2, 2, 4]),
-            round_trip_ms: random.pick(&[0, 4, 30, 70]),
-            linger_ms: random.pick(&[0, 25, 250]),
+            seconds: 25.0,
+            // Each node has its own throttle, and only a late partition tells of a full link.
+            setup: Setup {
+                nodes: 1,
+                ..Setup::drawn(&mut random)
+            },
             restarts: false,
         }
     }
@@ -105,61 +88,39 @@ impl Case {
         self.bytes_per_second * (1.0 - self.live_share).max(0.02)
     }
 
-    /// The live partitions, which take turns, and then the backlog.
     fn logs(&self) -> Vec<Log> {
-        let Case { live, backlog, .. } = *self;
-        let seconds = live.batch_bytes as f64 / self.bytes_per_second / self.live_share;
-        let apart = Duration::from_secs_f64(seconds);
-        let live = (1..=live.partitions).map(|turn| Log {
-            batch_bytes: live.batch_bytes,
-            is_uneven: self.is_uneven,
-            old_batches: 0,
-            writes: Some((Instant::now() + apart * turn, apart * live.partitions)),
-        });
-        let batches = self.left_bytes_per_second() * self.seconds / backlog.batch_bytes as f64;
-        let backlog = (0..backlog.partitions).map(|number| Log {
-            batch_bytes: backlog.batch_bytes,
-            is_uneven: self.is_uneven,
-            old_batches: ((batches as u32 + number) / backlog.partitions).into(),
-            writes: None,
-        });
-        live.chain(backlog).collect()
+        let live = self.live.live(self.bytes_per_second * self.live_share);
+        let backlog = self
+            .backlog
+            .backlog(self.left_bytes_per_second() * self.seconds);
+        let brokers = (0..self.setup.brokers).cycle();
+        let placed = |(log, broker)| Log { broker, ..log };
+        live.chain(backlog).zip(brokers).map(placed).collect()
     }
 
     fn run(self) -> Outcome {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().start_paused(true).build().unwrap();
-        let outcome = runtime.block_on(self.copy());
+        let outcome = in_virtual_time(self.copy());
         println!("{outcome:.2?} of {self:?}");
         outcome
     }
 
     async fn copy(self) -> Outcome {
-        let (logs, rate) = (self.logs(), self.bytes_per_second);
-        let all = (0..)
-            .zip(&logs)
-            .map(|(number, log)| Partition::new(number, *log));
-        let all = Vec::from_iter(all);
-        let (live, backlog) = all.split_at(self.live.partitions as usize);
+        let rate = self.bytes_per_second;
         let under = |limit| (self.limit == limit).then_some(rate);
-        let link = under(Limit::Link).unwrap_or(rate * FAST_LINK);
-        let round_trip = Duration::from_millis(self.round_trip_ms);
-        let mirror = Arc::new(Mirror {
-            source: Source::start(logs, round_trip, link, under(Limit::Quota)).await,
-            linger: Duration::from_millis(self.linger_ms),
-            throttle: under(Limit::Throttle).map(|it| Throttle::new(it as i64, Instant::now())),
-            shared_rate: Arc::default(),
-        });
-        let mut fetchers = FetcherManager::default();
-        // A mirror that keeps up uses one fetcher.
-        fetchers.assign(&mirror, placed(live, 1));
+        let limits = Limits {
+            link: under(Limit::Link).unwrap_or(rate * FAST_LINK),
+            throttle: under(Limit::Throttle),
+            quotas: vec![None; self.setup.brokers],
+        };
+        let mut site = Site::start(self.setup, limits, &self.logs()).await;
         sleep(LIVE_ALONE).await;
         if self.restarts {
-            fetchers.shutdown().await;
+            site.stop().await;
             sleep(DOWNTIME).await;
-            live.iter().for_each(|it| it.forget_lag());
+            site.live.iter().for_each(|it| it.forget_lag());
         }
-        fetchers.assign(&mirror, placed(&all, self.fetchers));
+        site.add_backlog();
+        let Site { live, backlog, .. } = &site;
         let began = Instant::now();
         let take_lag = || live.iter().map(|it| it.take_longest_lag()).max().unwrap();
         let mut first_lag = None;
@@ -183,27 +144,17 @@ impl Case {
     }
 }
 
-fn placed(all: &[Arc<Partition>], fetchers: i32) -> BTreeMap<FetcherKey, Vec<Arc<Partition>>> {
-    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for partition in all {
-        let key = FetcherKey {
-            broker: NodeId(1),
-            index: partition.partition() % fetchers,
-        };
-        groups.entry(key).or_default().push(partition.clone());
-    }
-    groups
-}
-
 fn assert_live_goes_first(limit: Limit) {
     for case in (0..SEEDS).map(|seed| Case::drawn(limit, seed)) {
         let outcome = case.run();
-        // Nothing tells of a quota before its window is full.
-        let first_lag_max = if limit == Limit::Quota { 3.5 } else { 2.0 };
-        assert!(outcome.first_lag.as_secs_f64() <= first_lag_max, "{case:?}");
+        assert!(outcome.first_lag.as_secs_f64() <= 2.0, "{case:?}");
         assert!(outcome.lag.as_secs_f64() <= 2.0, "{case:?}");
         // This mirror reads no ranges, so a distant link is idle for a round trip of each request.
-        let total_min = if case.round_trip_ms < 10 { 0.8 } else { 0.5 };
+        let total_min = if case.setup.round_trip_ms < 10 {
+            0.8
+        } else {
+            0.5
+        };
         let total = case.live_share + outcome.used * (1.0 - case.live_share);
         // A throttle has the credit of a second, and the last response can overdraw it.
         assert!((total_min..1.1).contains(&total), "{case:?}");
@@ -218,11 +169,6 @@ fn a_backlog_gets_what_live_partitions_leave_of_a_link() {
 #[test]
 fn a_backlog_gets_what_live_partitions_leave_of_a_throttle() {
     assert_live_goes_first(Limit::Throttle);
-}
-
-#[test]
-fn a_backlog_gets_what_live_partitions_leave_of_a_quota() {
-    assert_live_goes_first(Limit::Quota);
 }
 
 #[test]
@@ -241,17 +187,12 @@ fn live_partitions_go_first_again_after_a_restart() {
 #[test]
 fn under_a_low_limit_the_lag_of_live_partitions_does_not_grow() {
     for seed in 0..SEEDS {
-        let limit = [Limit::Link, Limit::Throttle, Limit::Quota][seed as usize % 3];
-        let mut case = Case {
+        let limit = [Limit::Link, Limit::Throttle][seed as usize % 2];
+        let case = Case {
             bytes_per_second: Random(seed).pick(&[200e3, 500e3, 1e6]),
             seconds: 200.0,
             ..Case::drawn(limit, seed)
         };
-        if limit == Limit::Quota {
-            // Kafka never sends a batch that exceeds what live partitions leave of its window.
-            let largest = (case.left_bytes_per_second() * 8.0) as usize;
-            case.backlog.batch_bytes = case.backlog.batch_bytes.min(largest);
-        }
         let outcome = case.run();
         assert!(
             outcome.first_lag.max(outcome.lag).as_secs() < 25,
@@ -262,7 +203,7 @@ fn under_a_low_limit_the_lag_of_live_partitions_does_not_grow() {
 
 #[test]
 fn a_backlog_ends_beside_live_partitions_that_need_the_whole_rate() {
-    for limit in [Limit::Link, Limit::Throttle, Limit::Quota] {
+    for limit in [Limit::Link, Limit::Throttle] {
         let case = Case {
             bytes_per_second: 2e6,
             live_share: 1.0,

@@ -165,7 +165,7 @@ impl Rate {
 /// Sends the Fetches of one pass to one broker.
 pub(super) struct Fetcher {
     pub(super) rate: Rate,
-    /// Of the mirror, whose live partitions go first.
+    /// Of the broker. The mirror's live partitions go first.
     shared_rate: Arc<SharedRate>,
     recent: RecentRate,
     size: FetchSize,
@@ -234,7 +234,7 @@ impl Fetcher {
         self.recent.count(bytes, now);
         self.shared_rate.count_other(bytes, now);
         if into.throttle_ms > 0 {
-            self.shared_rate.throttled(into.throttle_ms, now);
+            self.shared_rate.throttled(now);
             // The rate may have limited the request to less than the current size.
             self.size.bytes = request.max_bytes;
             self.size.shrink();

@@ -573,8 +573,8 @@ impl FetchPolicy for MirrorPolicy {
         partition.tracker.lock().lag.time_behind(now.0)
     }
 
-    fn shared_rate(&self) -> Arc<SharedRate> {
-        self.source.shared_rate.clone()
+    fn shared_rate(&self, key: FetcherKey) -> Arc<SharedRate> {
+        self.pool(key).shared_rate
     }
 
     fn partitions_wait(&self) {

@@ -88,7 +88,7 @@ impl SourceClient {
                 // With the client ID of the first fetcher, they share its quota.
                 Box::pin(async move { source?.connect_fetcher(node, 0, &settings).await.ok() })
             });
-            pool.shared_rate = self.shared_rate.clone();
+            pool.shared_rate = self.link.on_same_link();
             pool
         };
         self.pools.lock().entry(node).or_insert_with(new).clone()

@@ -17,11 +17,12 @@ use tarn_wire::fetch_stream::{DivergingEpoch, FetchPartitionEnd, FetchPartitionS
 use tarn_wire::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
-use super::source::{Log, Source, TOPIC_ID};
+use super::source::{Broker, Log, TOPIC_ID};
 
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) end: i64,
+    pub(super) bytes: u64,
     /// The ends of the source that are not reached yet, and when it had them.
     source_ends: VecDeque<(i64, Instant)>,
     complete_at: Option<Instant>,
@@ -86,11 +87,12 @@ impl FetchedPartition for Partition {
     }
 }
 
+/// One node.
 pub(super) struct Mirror {
-    pub(super) source: Arc<Source>,
+    /// By their ids.
+    pub(super) brokers: Vec<(Arc<Broker>, Arc<SharedRate>)>,
     pub(super) linger: Duration,
     pub(super) throttle: Option<Arc<Throttle>>,
-    pub(super) shared_rate: Arc<SharedRate>,
 }
 
 impl FetchPolicy for Mirror {
@@ -114,8 +116,9 @@ impl FetchPolicy for Mirror {
         }
     }
 
-    async fn connect(&self, _: FetcherKey) -> Result<Connection, ClientError> {
-        let address = format!("127.0.0.1:{}", self.source.port).parse().unwrap();
+    async fn connect(&self, key: FetcherKey) -> Result<Connection, ClientError> {
+        let port = self.brokers[key.broker.0 as usize].0.port;
+        let address = format!("127.0.0.1:{port}").parse().unwrap();
         let options = ConnectionOptions {
             request_timeout: Duration::from_secs(300),
             ..ConnectionOptions::default()
@@ -154,7 +157,9 @@ impl FetchPolicy for Mirror {
         (start, requested): Self::PartitionResponse,
     ) -> Finished<Served> {
         partition.measure_lag();
-        self.source.unread.lock().remove(&partition.number);
+        let broker = &self.brokers[partition.log.broker].0;
+        broker.unread.lock().remove(&partition.number);
+
         let (mut progress, mut served) = (partition.progress.lock(), Served::default());
         let received = u64::from(start.records_len.unwrap_or(0));
         while served.bytes + partition.log.size(progress.end) as u64 <= received {
@@ -162,6 +167,7 @@ impl FetchPolicy for Mirror {
             served.batches += 1;
             progress.end += 1;
         }
+        progress.bytes += served.bytes;
         served.offsets = served.batches;
         served.offsets_left = start.high_watermark.abs_diff(progress.end);
         let source_end = (start.high_watermark, requested.sent);
@@ -202,8 +208,8 @@ impl FetchPolicy for Mirror {
         (watched.as_secs() >= 1).then(|| oldest_missing.elapsed())
     }
 
-    fn shared_rate(&self) -> Arc<SharedRate> {
-        self.shared_rate.clone()
+    fn shared_rate(&self, key: FetcherKey) -> Arc<SharedRate> {
+        self.brokers[key.broker.0 as usize].1.clone()
     }
 
     fn throttles(&self, partitions: &[Arc<Partition>]) -> Vec<Vec<Arc<Throttle>>> {

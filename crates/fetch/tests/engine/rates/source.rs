@@ -1,7 +1,7 @@
-//! A model of Kafka behind a link, in virtual time: its order in a fetch session, its size limits
-//! and its quota. A batch has one offset, and all its bytes are zero.
+//! A model of Kafka's brokers behind a link, in virtual time: their order in a fetch session, their
+//! size limits and their quotas. A batch has one offset, and all its bytes are zero.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,20 +16,24 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::quota::Quota;
+
 pub(super) const TOPIC_ID: Uuid = Uuid([1; 16]);
 /// Connections take turns on the link for this time each.
 const TURN: Duration = Duration::from_millis(5);
 /// A fetcher that connects again does not read its old connection.
 const HOLD_MAX: Duration = Duration::from_millis(500);
-const QUOTA_SAMPLES: u32 = 11;
-const QUOTA_SAMPLE: Duration = Duration::from_secs(1);
 
 /// One partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Log {
+    /// Its leaders on the source and on the mirror's side.
+    pub(super) broker: usize,
+    pub(super) node: usize,
     /// The average size of a batch.
     pub(super) batch_bytes: usize,
-    pub(super) is_uneven: bool,
+    /// Where it begins in a cycle of sizes, if they differ.
+    pub(super) uneven_from: Option<usize>,
     pub(super) old_batches: i64,
     /// When the first new batch is written, and the time between two.
     pub(super) writes: Option<(Instant, Duration)>,
@@ -37,8 +41,8 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn size(&self, offset: i64) -> usize {
-        let tenths = [10, 7, 13, 12, 5, 10, 13][offset as usize % 7];
-        self.batch_bytes * if self.is_uneven { tenths } else { 10 } / 10
+        let cycle = |from| [10, 7, 13, 12, 5, 10, 13][(from + offset as usize) % 7];
+        self.batch_bytes * self.uneven_from.map_or(10, cycle) / 10
     }
 
     pub(super) fn written_at(&self, offset: i64) -> Option<Instant> {
@@ -68,100 +72,89 @@ impl Log {
     }
 }
 
-/// As Kafka's `SampledStat` and `Rate`.
-struct Quota {
-    bytes_per_second: f64,
-    samples: VecDeque<(Instant, usize)>,
-}
-
-impl Quota {
-    /// Counts a response, unless it is withheld for the returned time.
-    fn throttle_time(&mut self, bytes: usize) -> Option<Duration> {
-        let samples = &mut self.samples;
-        samples.retain(|it| it.0.elapsed() < QUOTA_SAMPLE * QUOTA_SAMPLES);
-        if samples
-            .back()
-            .is_none_or(|it| it.0.elapsed() >= QUOTA_SAMPLE)
-        {
-            samples.push_back((Instant::now(), 0));
-        }
-        let elapsed = samples[0].0.elapsed().as_secs_f64();
-        let window = elapsed.max(f64::from(QUOTA_SAMPLES - 1) + elapsed.fract());
-        let total = bytes + samples.iter().map(|it| it.1).sum::<usize>();
-        let excess = total as f64 / self.bytes_per_second - window;
-        if excess >= 0.001 {
-            return Some(Duration::from_secs_f64(excess));
-        }
-        samples.back_mut()?.1 += bytes;
-        None
-    }
-}
-
 /// The partitions of a connection in their order, with the high watermark that was last sent.
 type Session = Vec<(FetchPartition, i64)>;
 
-pub(super) struct Source {
-    pub(super) port: u16,
-    /// The partitions of responses that the mirror has not taken yet.
-    pub(super) unread: Mutex<BTreeSet<i32>>,
-    logs: Vec<Log>,
+pub(super) struct Link {
     round_trip: Duration,
-    link_bytes_per_second: f64,
-    link_free_at: Mutex<Instant>,
-    quota: Option<Mutex<Quota>>,
-    zeros: Bytes,
+    bytes_per_second: f64,
+    free_at: Mutex<Instant>,
 }
 
-impl Source {
-    pub(super) async fn start(
-        logs: Vec<Log>,
-        round_trip: Duration,
-        link_bytes_per_second: f64,
-        quota: Option<f64>,
-    ) -> Arc<Source> {
-        let quota = quota.map(|bytes_per_second| Quota {
-            bytes_per_second,
-            samples: VecDeque::new(),
-        });
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let source = Arc::new(Source {
-            port: listener.local_addr().unwrap().port(),
-            unread: Mutex::default(),
-            logs,
-            round_trip,
-            link_bytes_per_second,
-            link_free_at: Mutex::new(Instant::now()),
-            quota: quota.map(Mutex::new),
-            zeros: vec![0; 64 << 20].into(),
-        });
-        let accepting = source.clone();
-        tokio::spawn(async move {
-            while let Ok((socket, _)) = listener.accept().await {
-                socket.set_nodelay(true).unwrap();
-                tokio::spawn(accepting.clone().serve(socket));
-            }
-        });
+impl Link {
+    pub(super) fn start(round_trip: Duration, bytes_per_second: f64) -> Arc<Link> {
         // The clock jumps to the next timer even if a socket has become ready.
         tokio::spawn(async {
             loop {
                 sleep(Duration::from_millis(1)).await;
             }
         });
-        source
+        Arc::new(Link {
+            round_trip,
+            bytes_per_second,
+            free_at: Mutex::new(Instant::now()),
+        })
+    }
+
+    /// Returns when so many bytes have crossed the link.
+    fn reserve(&self, bytes: usize) -> Instant {
+        let mut free_at = self.free_at.lock();
+        // Timers fire late by up to a millisecond.
+        let start = (*free_at).max(Instant::now() - Duration::from_millis(2));
+        *free_at = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+        *free_at
+    }
+}
+
+pub(super) struct Broker {
+    pub(super) port: u16,
+    /// The partitions of responses that the mirror has not taken yet.
+    pub(super) unread: Mutex<BTreeSet<i32>>,
+    pub(super) quota: Option<Mutex<Quota>>,
+    /// Those of all brokers.
+    logs: Vec<Log>,
+    link: Arc<Link>,
+    zeros: Bytes,
+}
+
+impl Broker {
+    pub(super) async fn start(logs: &[Log], link: &Arc<Link>, quota: Option<Quota>) -> Arc<Broker> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let broker = Arc::new(Broker {
+            port: listener.local_addr().unwrap().port(),
+            unread: Mutex::default(),
+            quota: quota.map(Mutex::new),
+            logs: logs.to_vec(),
+            link: link.clone(),
+            zeros: vec![0; 64 << 20].into(),
+        });
+        let accepting = broker.clone();
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                socket.set_nodelay(true).unwrap();
+                tokio::spawn(accepting.clone().serve(socket));
+            }
+        });
+        broker
     }
 
     async fn serve(self: Arc<Self>, mut socket: TcpStream) -> Option<()> {
-        let mut session = Session::new();
+        let (mut session, mut muted_until) = (Session::new(), Instant::now());
         loop {
             let mut request = vec![0; socket.read_u32().await.ok()? as usize];
             socket.read_exact(&mut request).await.ok()?;
             let (header, body) = decode_request_header(request.into()).unwrap();
             let (key, version, id) = (header.key, header.version, header.correlation_id);
-            sleep(self.round_trip / 2).await;
+            sleep(self.link.round_trip / 2).await;
+            if muted_until > Instant::now() {
+                sleep_until(muted_until).await;
+            }
             let mut partitions = BTreeSet::new();
             let frame = if key == ApiKey::FETCH {
                 let request = decode_exact(body, version).unwrap();
                 let response = self.fetch(&request, &mut session).await;
+                let throttle_time = Duration::from_millis(response.throttle_time_ms as u64);
+                muted_until = Instant::now() + throttle_time;
                 let all = response.responses.iter().flat_map(|it| &it.partitions);
                 partitions.extend(all.map(|it| it.partition_index));
                 self.unread.lock().extend(&partitions);
@@ -169,10 +162,10 @@ impl Source {
             } else {
                 response_frame(key, id, version, &versions())
             };
-            sleep(self.round_trip / 2).await;
-            let turn_bytes = self.link_bytes_per_second * TURN.as_secs_f64();
+            sleep(self.link.round_trip / 2).await;
+            let turn_bytes = self.link.bytes_per_second * TURN.as_secs_f64();
             for piece in frame.unwrap().to_bytes()?.chunks(turn_bytes as usize) {
-                sleep_until(self.reserve_link(piece.len())).await;
+                sleep_until(self.link.reserve(piece.len())).await;
                 let held = async {
                     hold_clock(|| true).await;
                     std::future::pending().await
@@ -190,15 +183,6 @@ impl Source {
                 () = hold_clock(|| !self.unread.lock().is_disjoint(&partitions)) => {}
             }
         }
-    }
-
-    /// Returns when so many bytes have crossed the link.
-    fn reserve_link(&self, bytes: usize) -> Instant {
-        let mut free_at = self.link_free_at.lock();
-        // Timers fire late by up to a millisecond.
-        let start = (*free_at).max(Instant::now() - Duration::from_millis(2));
-        *free_at = start + Duration::from_secs_f64(bytes as f64 / self.link_bytes_per_second);
-        *free_at
     }
 
     async fn fetch(&self, request: &FetchRequest, session: &mut Session) -> FetchResponse {
