@@ -18,7 +18,7 @@ use std::time::Duration;
 use tarn_client::{ClientError, Connection};
 use tarn_wire::VersionRange;
 use tarn_wire::fetch_stream::{FetchEvent, FetchLimits};
-use tarn_wire::messages::FetchRequest;
+use tarn_wire::messages::{ApiVersionsRequest, FetchRequest};
 use tokio::time::Instant;
 
 use crate::assignment::{Assignment, SharedAssignment};
@@ -267,7 +267,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                 continue;
             };
             self.read(&mut connection, first).await?;
-            self.pause().await;
+            self.pause(&mut connection).await?;
             if self.held_back.outlasts_pause() {
                 // A timeout would end the fetcher, and the next one would request too much again.
                 connection = self.connect_again().await?;
@@ -304,13 +304,19 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     /// After a response that brought nothing, or all that the broker had.
-    async fn pause(&mut self) {
+    async fn pause(&mut self, connection: &mut Connection) -> Result<(), P> {
         if let Some(pause) = self.held_back.take_pause() {
             self.record_progress();
             if let Some(reason) = self.held_back.reason() {
                 self.policy.held_back(&self.assignment.partitions, reason);
             }
-            tokio::time::sleep(pause).await;
+            let until = Instant::now() + pause;
+            // The broker responds at the end of the throttle time, so the probe delays nothing.
+            if self.held_back.needs_probe() && is_throttled(connection).await? {
+                self.held_back.probe_throttled();
+                tokio::time::sleep(self.held_back.rest()).await;
+            }
+            tokio::time::sleep_until(until).await;
         }
         let options = self.policy.options();
         let is_behind = self.own.catch_up.is_behind();
@@ -318,7 +324,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.policy.busy();
         }
         if options.acknowledges || self.own.has_more_to_fetch() {
-            return;
+            return Ok(());
         }
         let mut pause = self.held_back.rest().saturating_sub(self.sent.at.elapsed());
         if !is_behind {
@@ -329,6 +335,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.record_progress();
             let _ = tokio::time::timeout(pause, self.shared.changed()).await;
         }
+        Ok(())
     }
 
     /// How often partitions that join may break a long poll off.
@@ -497,6 +504,12 @@ impl<P: FetchPolicy> Fetcher<P> {
         let _ = tokio::time::timeout_at(until, self.shared.changed()).await;
         self.scan.at = Instant::now();
     }
+}
+
+/// Whether the broker throttles a request that is no Fetch. Version 1 has the throttle time.
+async fn is_throttled(connection: &mut Connection) -> std::result::Result<bool, ClientError> {
+    let request = ApiVersionsRequest::default();
+    Ok(connection.call_at(&request, 1).await?.throttle_time_ms > 0)
 }
 
 pub(crate) fn negotiate(connection: &Connection) -> std::result::Result<i16, ClientError> {

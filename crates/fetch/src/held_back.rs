@@ -8,22 +8,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::pace::THROTTLED_FOR;
-use crate::stalls::{HASTY_ANSWERS, Patience, StallCounter};
+use crate::stalls::{HASTY_ANSWERS, StallCounter};
 
 /// The longest pause for one throttle time of a broker.
 const THROTTLE_MAX: Duration = Duration::from_secs(30);
-/// The shortest time between the polls of a fetcher that was recently throttled.
-const REST_MIN: Duration = Duration::from_millis(100);
-/// A quota on request time counts throttled requests too, so it can give a short throttle time to
-/// every request that waits no longer than that. Under a quota on bytes, a longer wait loses the
-/// turn.
-const THROTTLED_ANSWERS: Patience = Patience {
-    free: 3,
-    first: Duration::from_millis(250),
-    max: Duration::from_millis(500),
-};
-/// Those longer waits go on for this time, also between good responses.
-const WAITS_FOR: Duration = Duration::from_secs(10);
+/// The time between polls under a quota on request time.
+const REST: Duration = Duration::from_millis(400);
+/// Such a quota gives short throttle times.
+const PROBED_THROTTLE_MS_MAX: i32 = 1_000;
 /// After this many empty responses in a row that came too soon, describe tells of them.
 const SHOWN_FROM: u32 = 8;
 
@@ -42,9 +34,8 @@ pub(crate) struct HeldBack {
     /// The wait that the last Fetch was given.
     wait: Duration,
     throttle_ms: i32,
-    throttled: StallCounter,
-    /// The longest recent rest, and when it was set.
-    rest: Option<(Duration, Instant)>,
+    /// Until then, the fetcher assumes a quota on request time.
+    rests_until: Option<Instant>,
     /// Something of the answer being read was used.
     moved: bool,
     hasty: StallCounter,
@@ -56,8 +47,7 @@ impl Default for HeldBack {
         HeldBack {
             wait: Duration::ZERO,
             throttle_ms: 0,
-            throttled: StallCounter::new(THROTTLED_ANSWERS),
-            rest: None,
+            rests_until: None,
             moved: false,
             hasty: StallCounter::new(HASTY_ANSWERS),
             pause: None,
@@ -86,11 +76,12 @@ impl HeldBack {
     /// what it left out is no news.
     pub(crate) fn end(&mut self, after: Duration, bytes: u64) -> bool {
         if self.throttle_ms > 0 {
-            let time = Duration::from_millis(self.throttle_ms.unsigned_abs().into());
-            self.pause = Some((time + self.lengthen_rest(time)).min(THROTTLE_MAX));
+            let pause = Duration::from_millis(self.throttle_ms.unsigned_abs().into());
+            // A quota on request time counts throttled requests too, so it would throttle every
+            // request that waits only for the throttle time.
+            self.pause = Some((pause + self.rest()).min(THROTTLE_MAX));
             return false;
         }
-        self.throttled.moved();
         if self.moved || bytes > 0 || after >= self.wait / 2 {
             self.hasty.moved();
             return true;
@@ -100,29 +91,27 @@ impl HeldBack {
         self.pause.is_none()
     }
 
-    /// Follows a throttled response. Returns how long to wait beyond its throttle time.
-    fn lengthen_rest(&mut self, throttle_time: Duration) -> Duration {
-        let is_short = throttle_time < THROTTLED_ANSWERS.first;
-        let rest = is_short.then(|| self.throttled.nothing_moved());
-        let rest = rest.flatten().unwrap_or(REST_MIN);
-        if rest >= self.rest() {
-            self.rest = Some((rest, Instant::now()));
-        }
-        let is_needed = |it: &(Duration, Instant)| it.0 > REST_MIN && it.1.elapsed() < WAITS_FOR;
-        self.rest
-            .filter(is_needed)
-            .map_or(Duration::ZERO, |it| it.0)
-    }
-
     /// Whether the broker ignores this connection for longer than the pause lasts.
     pub(crate) fn outlasts_pause(&self) -> bool {
         Duration::from_millis(self.throttle_ms.unsigned_abs().into()) > THROTTLE_MAX
     }
 
+    /// Whether the last response may have met a quota on request time, of which nothing recent is
+    /// known.
+    pub(crate) fn needs_probe(&self) -> bool {
+        let is_known = self.rests_until > Some(Instant::now() + THROTTLED_FOR / 2);
+        (1..=PROBED_THROTTLE_MS_MAX).contains(&self.throttle_ms) && !is_known
+    }
+
+    /// The broker has throttled a request without records, which a quota on bytes never does.
+    pub(crate) fn probe_throttled(&mut self) {
+        self.rests_until = Some(Instant::now() + THROTTLED_FOR);
+    }
+
     /// The shortest time between polls, so that few requests carry the same records.
     pub(crate) fn rest(&self) -> Duration {
-        let recent = self.rest.filter(|it| it.1.elapsed() < THROTTLED_FOR);
-        recent.map_or(Duration::ZERO, |it| it.0)
+        let rests = self.rests_until.is_some_and(|it| Instant::now() < it);
+        if rests { REST } else { Duration::ZERO }
     }
 
     /// How long to wait before the next Fetch.

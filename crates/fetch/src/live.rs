@@ -28,6 +28,8 @@ const ROUND_TRIPS_PER_BATCH: u32 = 8;
 /// Among many live partitions, a backlog is seldom the first with records. After so many responses
 /// without it, it gets room for whole batches.
 pub(crate) const PASSED_OVER_MAX: u32 = 2;
+/// Under a quota on request time, one request is for so many reads of a backlog.
+const READS_AT_ONCE: i32 = 3;
 /// Batches that seem equal can differ by one part in so many.
 const BATCH_TOLERANCE: i32 = 16;
 
@@ -148,11 +150,12 @@ impl Division {
         &self,
         bytes_max: i32,
         needs_batches: bool,
-        is_throttled: bool,
+        saves_requests: bool,
         now: Instant,
     ) -> i32 {
         let backlogs = &self.backlogs;
-        let bytes = backlogs.rate.other_read_bytes(now);
+        let reads = if saves_requests { READS_AT_ONCE } else { 1 };
+        let bytes = backlogs.rate.other_read_bytes(now).saturating_mul(reads);
         if needs_batches {
             let batches = backlogs
                 .batch_bytes
@@ -162,7 +165,7 @@ impl Division {
         let round_trips = self.round_trip.unwrap_or_default() * ROUND_TRIPS_PER_BATCH;
         let count_min = match backlogs.rate.bytes_in(round_trips, now) < backlogs.batch_bytes {
             _ if self.passed_over >= PASSED_OVER_MAX => 1,
-            true if is_throttled => LIVE_BATCHES_MIN,
+            true if saves_requests => LIVE_BATCHES_MIN,
             true => BATCHES_MIN,
             false => 2,
         };

@@ -17,8 +17,8 @@ use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Moment, Requested
 const SESSION_LOSSES_MAX: u32 = 5;
 /// Pause before the next session, when the one before was refused too.
 const SESSION_LOST_WAIT: Duration = Duration::from_millis(100);
-/// A limit after a throttled response leaves room for what is fetched in so many rests.
-const ROOM_RESTS: f64 = 2.5;
+/// A limit after a throttled response leaves room for what is usually fetched in this time.
+const THROTTLED_ROOM: Duration = Duration::from_millis(250);
 /// A response that takes longer than this to arrive would gain from more connections.
 const SLOW_RESPONSE: Duration = Duration::from_millis(200);
 
@@ -232,7 +232,7 @@ impl<P: FetchPolicy> Fetcher<P> {
         let (is_empty, now) = (answer.bytes == 0, self.response.begun);
         if matches!(self.held_back.reason(), Some(HeldBackReason::Throttled(_))) {
             // A small response fits into the quota before other reads have taken its room.
-            let time = self.held_back.rest().mul_f64(ROOM_RESTS);
+            let time = THROTTLED_ROOM + self.held_back.rest() * 2;
             let needed = self.own.division.bytes_in(time, now);
             self.size_limits.throttled(needed, now);
             return;

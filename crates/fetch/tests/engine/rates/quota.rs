@@ -12,6 +12,8 @@ pub(super) struct Rule {
     pub(super) bytes_per_second: f64,
     /// `quota.window.num`.
     pub(super) samples: u32,
+    /// Recent releases keep a sample for a window after its end, and not after its start.
+    pub(super) keeps_samples_longer: bool,
     /// A quota on request time allows so many empty responses in a second. The time to send bytes
     /// counts too.
     pub(super) requests_per_second: Option<f64>,
@@ -53,10 +55,17 @@ impl Quota {
         throttle_time
     }
 
+    /// Counts a request that is no Fetch.
+    pub(super) fn throttle_time_of_request(&mut self) -> Option<Duration> {
+        self.rule.requests_per_second?;
+        self.throttle_time(0)
+    }
+
     /// Amounts are in seconds of the quota.
     fn record(&mut self, amount: f64) {
         let samples = &mut self.samples;
-        samples.retain(|it| it.0.elapsed() < SAMPLE * self.rule.samples);
+        let kept = self.rule.samples + u32::from(self.rule.keeps_samples_longer);
+        samples.retain(|it| it.0.elapsed() < SAMPLE * kept);
         match samples.back_mut() {
             Some((start, sum)) if start.elapsed() < SAMPLE => *sum += amount,
             _ => samples.push_back((Instant::now(), amount)),

@@ -160,7 +160,14 @@ impl Broker {
                 self.unread.lock().extend(&partitions);
                 response_frame(key, id, version, &response)
             } else {
-                response_frame(key, id, version, &versions())
+                let quota = self.quota.as_ref();
+                let time = quota.and_then(|it| it.lock().throttle_time_of_request());
+                muted_until = Instant::now() + time.unwrap_or_default();
+                let response = ApiVersionsResponse {
+                    throttle_time_ms: time.unwrap_or_default().as_millis() as i32,
+                    ..versions()
+                };
+                response_frame(key, id, version, &response)
             };
             sleep(self.link.round_trip / 2).await;
             let turn_bytes = self.link.bytes_per_second * TURN.as_secs_f64();

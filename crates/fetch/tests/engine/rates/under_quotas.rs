@@ -65,6 +65,7 @@ impl Case {
             rule: Rule {
                 bytes_per_second: random.pick(&[5e6, 5e6, 7e6, 12e6]),
                 samples,
+                keeps_samples_longer: seed % 3 > 0,
                 requests_per_second: None,
             },
             live_share: random.pick(&[0.0, 0.05, 0.2, 0.4, most, most]),
@@ -208,6 +209,19 @@ fn a_backlog_gets_what_live_partitions_leave_of_a_quota() {
 }
 
 #[test]
+fn small_batches_stay_current_under_a_quota_of_two_megabytes() {
+    for seed in seeds().step_by(2) {
+        let mut case = Case::drawn(seed);
+        for load in &mut case.loads {
+            (load.rule.bytes_per_second, load.rule.samples) = (2e6, 11);
+            (load.live.batch_bytes, load.backlog.batch_bytes) = (16_000, 16_000);
+            load.live_share = 0.66;
+        }
+        case.assert_live_goes_first();
+    }
+}
+
+#[test]
 fn a_quota_of_one_broker_stops_no_backlog_on_another() {
     for seed in seeds().step_by(3) {
         let mut case = Case::drawn(seed);
@@ -264,7 +278,7 @@ fn few_fetches_keep_live_partitions_current_under_a_quota_on_request_time() {
             let free = left - outcome.requests_per_second / allowed;
             assert!(outcome.lag <= LAG_MAX, "{outcome:?} of {case:?}");
             assert!(outcome.used * left >= free / 2.0, "{outcome:?} of {case:?}");
-            assert!(free > 0.15, "{outcome:?} of {case:?}");
+            assert!(free > 0.25, "{outcome:?} of {case:?}");
         }
     }
 }
