@@ -85,6 +85,8 @@ pub mod measure {
     pub const LONGEST_LAG_S: &str = "s of longest lag";
     /// The longest time from an offset commit on the source until the mirror returns it.
     pub const COMMIT_AGE_S: &str = "s to sync an offset";
+    /// The CPU of a command, and of the nodes that work for it.
+    pub const PROCESSOR_S: &str = "processor s";
     /// The CPU of all nodes until a restarted one is in sync.
     pub const RESTART_PROCESSOR_S: &str = "processor s to restart";
     /// The CPU of all nodes during a consistent failover.

@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
+use nix::time::ClockId;
+use nix::unistd::Pid;
 
 /// Clock ticks a second in `/proc/PID/stat`; a constant of Linux's interface to user space.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// User and system time are each cut off to a tick, at both ends of a stretch.
-const TICKS_ERROR_S: f64 = 2.0 / TICKS_PER_SECOND;
 
 /// What a set of processes used since they started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -45,42 +49,9 @@ impl Usage {
 /// Processor time of a set of processes over a stretch of wall time.
 #[derive(Debug)]
 pub struct Meter {
-    before: Vec<Reading>,
+    /// Each process, and what it had used at the start.
+    before: Vec<(u32, Duration)>,
     started: Instant,
-}
-
-/// What one process had used at a moment.
-#[derive(Debug)]
-struct Reading {
-    pid: u32,
-    processor_s: f64,
-    threads_ns: BTreeMap<u32, u64>,
-}
-
-impl Reading {
-    fn take(pid: u32) -> Self {
-        Self {
-            pid,
-            processor_s: processor_s(pid).unwrap_or(0.0),
-            threads_ns: threads_ns(pid),
-        }
-    }
-
-    /// Processor seconds from this reading to `now`. The count of the process is cut off to ticks;
-    /// that of each thread is exact, but is gone with the thread. So it is the threads', and where
-    /// some ended at least what the ticks vouch for.
-    fn until(&self, now: &Self) -> f64 {
-        let threads = now.threads_ns.iter().map(|(thread, ns)| {
-            let before = self.threads_ns.get(thread).copied().unwrap_or(0);
-            ns.saturating_sub(before)
-        });
-        let exact_s = threads.sum::<u64>() as f64 / 1e9;
-        let ended = |thread| !now.threads_ns.contains_key(thread);
-        if self.threads_ns.keys().any(ended) || now.threads_ns.is_empty() {
-            return exact_s.max(now.processor_s - self.processor_s - TICKS_ERROR_S);
-        }
-        exact_s
-    }
 }
 
 impl Meter {
@@ -88,7 +59,7 @@ impl Meter {
     #[must_use]
     pub fn start(pids: &[u32]) -> Self {
         Self {
-            before: pids.iter().map(|pid| Reading::take(*pid)).collect(),
+            before: pids.iter().map(|pid| (*pid, cpu_time(*pid))).collect(),
             started: Instant::now(),
         }
     }
@@ -97,9 +68,24 @@ impl Meter {
     #[must_use]
     pub fn read(&self) -> (f64, f64) {
         let used = self.before.iter();
-        let used = used.map(|before| before.until(&Reading::take(before.pid)));
-        (used.sum(), self.started.elapsed().as_secs_f64())
+        let used = used.map(|(pid, before)| cpu_time(*pid).saturating_sub(*before));
+        let used: Duration = used.sum();
+        (used.as_secs_f64(), self.started.elapsed().as_secs_f64())
     }
+}
+
+/// The exact CPU time of a process, including threads that have ended. It is zero once the process
+/// is gone.
+fn cpu_time(pid: u32) -> Duration {
+    let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed()));
+    let time = clock.and_then(ClockId::now);
+    time.map(Duration::from).unwrap_or_default()
+}
+
+/// The CPU seconds of the children that this process has waited for.
+pub(crate) fn children_cpu_s() -> Result<f64> {
+    let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+    Ok((usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6)
 }
 
 /// The CPU seconds that the JIT compiler threads of these JVMs have used since they started.
@@ -204,26 +190,13 @@ mod tests {
         assert_eq!(parse_stat(text), Some(stat));
     }
 
-    fn reading(processor_s: f64, threads_ns: &[(u32, u64)]) -> Reading {
-        Reading {
-            pid: 1,
-            processor_s,
-            threads_ns: threads_ns.iter().copied().collect(),
-        }
-    }
-
     #[test]
-    fn a_little_processor_time_is_counted_by_the_nanosecond() {
-        let before = reading(7.01, &[(1, 100), (2, 50)]);
-        let now = reading(7.02, &[(1, 1_000_100), (2, 50), (3, 500_000)]);
-        assert!((before.until(&now) - 0.0015).abs() < 1e-12);
-    }
-
-    #[test]
-    fn what_a_thread_used_before_it_ended_is_not_lost() {
-        let before = reading(7.0, &[(1, 100), (2, 50)]);
-        let now = reading(8.0, &[(1, 200)]);
-        assert!((before.until(&now) - 0.98).abs() < 1e-9);
+    fn a_millisecond_of_a_thread_that_has_ended_is_counted() {
+        let meter = Meter::start(&[std::process::id()]);
+        let used = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap());
+        let work = move || while used() < Duration::from_millis(1) {};
+        std::thread::spawn(work).join().unwrap();
+        assert!(meter.read().0 >= 0.001);
     }
 
     #[test]

@@ -7,6 +7,8 @@ pub(super) fn goals() -> Vec<Goal> {
     let mut goals = cpu_goals();
     goals.extend(link_goals());
     goals.push(partitions_goal());
+    let worst = limit("worst", GROWTH, [15.0, 12.0]);
+    goals.push(goal("Z3", "Commands at ten times the size", vec![worst]));
     goals
 }
 

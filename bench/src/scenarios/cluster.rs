@@ -86,7 +86,7 @@ pub(crate) fn pids(cluster: &mut TarnCluster) -> Vec<u32> {
 }
 
 /// [`wire::log_ends`] or [`wire::log_starts`].
-type Offsets = fn(&mut RawClient, &[Topic]) -> Result<Vec<i64>>;
+pub(crate) type Offsets = fn(&mut RawClient, &[Topic]) -> Result<Vec<i64>>;
 
 /// Waits until the leader of every partition reports at least its `wanted` offset.
 pub(crate) fn await_offsets(

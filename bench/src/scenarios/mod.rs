@@ -20,6 +20,7 @@ pub mod stock_clients;
 pub mod append_cost;
 pub mod archive;
 pub mod archive_cost;
+pub mod commands;
 pub mod consistent_failover;
 pub mod mirror_bystander;
 pub mod mirror_copy;
@@ -51,6 +52,7 @@ pub const ALL: &[&dyn Scenario] = &[
     &consistent_failover::ConsistentFailover,
     &archive::Archive,
     &archive_cost::ArchiveCost,
+    &commands::Commands,
     &untuned::Untuned,
     &wan::WanLink,
 ];
