@@ -211,7 +211,12 @@ impl Brokers {
 
     /// As [`Brokers::topics`], without a retry. It also updates the leaders.
     pub async fn metadata(&self) -> Result<BTreeMap<Str, TopicInfo>> {
-        let names = MetadataTopics::Names(self.topics.clone());
+        self.metadata_of(self.topics.clone()).await
+    }
+
+    /// As [`Brokers::metadata`], for only these topics.
+    pub async fn metadata_of(&self, topics: Vec<Str>) -> Result<BTreeMap<Str, TopicInfo>> {
+        let names = MetadataTopics::Names(topics);
         let response = self.cluster.confirmed_metadata(&names).await?;
         if response.brokers.is_empty() {
             return Err(AdminError::Retriable(format!("{} is starting", self.name)));

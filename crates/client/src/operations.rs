@@ -36,8 +36,8 @@ pub use self::resources::{
     has_code,
 };
 pub use self::topics::{
-    CreateOptions, TOPIC_CHANGE_MS, create_partitions, create_topics, delete_topic_by_id,
-    delete_topics, new_topic,
+    CreateOptions, TOPIC_CHANGE_MS, create_partitions, create_topics, delete_topics,
+    delete_topics_by_id, new_topic,
 };
 use crate::text_cut;
 

@@ -1,5 +1,7 @@
 //! Creates, extends and deletes topics.
 
+use std::collections::BTreeMap;
+
 use tarn_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use tarn_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use tarn_wire::messages::create_topics_response::CreatableTopicConfigs;
@@ -133,24 +135,29 @@ pub async fn delete_topics(broker: &Handle, names: &[Str]) -> crate::Result<PerR
     Ok(by_name(names, results))
 }
 
-/// DeleteTopics for the topic with this ID, and never a later topic of the same name.
+/// One DeleteTopics for the topics with these IDs, and never later topics of the same names. The
+/// results are in the order of the IDs, which must be distinct.
 ///
 /// # Errors
 /// That of the request.
-pub async fn delete_topic_by_id<R: Route>(
+pub async fn delete_topics_by_id<R: Route>(
     route: &R,
-    topic_id: Uuid,
-) -> Result<ResourceResult<()>, R::Error> {
+    topic_ids: &[Uuid],
+) -> Result<Vec<ResourceResult<()>>, R::Error> {
+    let wanted = topic_ids.iter().map(|&topic_id| DeleteTopicState {
+        topic_id,
+        ..Default::default()
+    });
     let request = DeleteTopicsRequest {
-        topics: vec![DeleteTopicState {
-            topic_id,
-            ..Default::default()
-        }],
+        topics: wanted.collect(),
         timeout_ms: TOPIC_CHANGE_MS,
         ..Default::default()
     };
-    Ok(match route.send(&request).await?.responses.pop() {
-        Some(topic) => result(topic.error_code, topic.error_message, ()),
-        None => Err(ResourceError::Omitted),
-    })
+    let mut results = BTreeMap::new();
+    for topic in route.send(&request).await?.responses {
+        let deleted = result(topic.error_code, topic.error_message, ());
+        results.insert(topic.topic_id, deleted);
+    }
+    let take = |id| results.remove(id).unwrap_or(Err(ResourceError::Omitted));
+    Ok(topic_ids.iter().map(take).collect())
 }

@@ -27,8 +27,8 @@ use tarn_admin::{
     Action, Admin, AdminError, Cancellation, Event, Events, RestorePlan, TopicChange, Topics,
 };
 use tarn_client::Bound;
-use tarn_client::operations::{delete_topic_by_id, has_code};
-use tarn_mirror_model::drill::copy_id;
+use tarn_client::operations::{delete_topics_by_id, has_code};
+use tarn_mirror_model::drill::{PARTITIONS_PER_DECISION, copy_id};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::copy::configs;
@@ -43,18 +43,29 @@ use crate::undo::survey::expiry;
 
 /// Deletes the topic with this ID, and never a later one of its name.
 pub(crate) async fn delete(tarn: &Brokers, name: &Str, topic_id: Uuid) -> Result<()> {
+    delete_together(tarn, &[(name.clone(), topic_id)]).await
+}
+
+/// As [`delete`], with one request for several topics.
+async fn delete_together(tarn: &Brokers, topics: &[(Str, Uuid)]) -> Result<()> {
+    let ids = Vec::from_iter(topics.iter().map(|(_, id)| *id));
     let attempt = || async {
         let controller = tarn.cluster.controller().await?;
-        let result = delete_topic_by_id(&controller, topic_id).await?;
-        if !has_code(&result, ErrorCode::UNKNOWN_TOPIC_ID) {
-            tarn.accepted(result, &format!("delete topic {name}"))?;
+        let results = delete_topics_by_id(&controller, &ids).await?;
+        for ((name, _), result) in topics.iter().zip(results) {
+            if !has_code(&result, ErrorCode::UNKNOWN_TOPIC_ID) {
+                tarn.accepted(result, &format!("delete topic {name}"))?;
+            }
         }
-        match tarn.metadata().await?.get(name) {
-            Some(info) if info.id == topic_id => Err(AdminError::Retriable(format!(
-                "Tarn still lists topic {name}"
-            ))),
-            _ => Ok(()),
+        let names = topics.iter().map(|(name, _)| name.clone());
+        let existing = tarn.metadata_of(names.collect()).await?;
+        for (name, id) in topics {
+            if existing.get(name).is_some_and(|info| info.id == *id) {
+                let text = format!("Tarn still lists topic {name}");
+                return Err(AdminError::Retriable(text));
+            }
         }
+        Ok(())
     };
     tarn.retrying(attempt).await
 }
@@ -77,9 +88,18 @@ pub(crate) async fn set_configs(
 
 /// Deletes the staging topics of the topics at this step, and with them their checkpoints.
 pub(crate) async fn remove(context: &Context<'_>, topics: &[TopicUndo], step: Step) -> Result<()> {
-    for topic in topics.iter().filter(|topic| topic.step == step) {
-        if let Some(id) = topic.task.staging_id {
-            delete(&context.tarn, &staging_name(&topic.name), Uuid(id)).await?;
+    let mut staged = topics
+        .iter()
+        .filter(|topic| topic.step == step)
+        .filter_map(|topic| Some((topic, topic.task.staging_id?)))
+        .peekable();
+    let (mut part, mut partitions) = (Vec::new(), 0);
+    while let Some((topic, id)) = staged.next() {
+        part.push((staging_name(&topic.name), Uuid(id)));
+        partitions += topic.partitions.len();
+        if partitions >= PARTITIONS_PER_DECISION || staged.peek().is_none() {
+            delete_together(&context.tarn, &part).await?;
+            (part, partitions) = (Vec::new(), 0);
         }
     }
     Ok(())
