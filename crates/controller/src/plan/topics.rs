@@ -116,17 +116,17 @@ fn check_name(image: &Image, name: &Str) -> Result<(), ApiError> {
 
 /// The existing topic whose name differs from `name` only in dots and underscores.
 fn colliding<'a>(image: &'a Image, name: &str) -> Option<&'a Str> {
-    // Names share everything before the first such character, which bounds the part of the sorted
-    // map that has to be looked at.
-    let prefix = &name[..name.find(['.', '_'])?];
-    let candidates = image
-        .topics()
-        .from(prefix)
-        .map(|topic| &topic.name)
-        .take_while(|other| other.starts_with(prefix));
-    candidates
-        .filter(|other| other.len() == name.len())
-        .find(|other| names_collide(other.as_bytes(), name.as_bytes()))
+    let first_from = |prefix: &str| image.topics().from(prefix).next().map(|topic| &topic.name);
+    // Each spelling of the beginning of the name is followed only while some topic has it.
+    let mut parts = name.split(['.', '_']);
+    let mut spellings = vec![parts.next()?.to_owned()];
+    for part in parts {
+        let both = |start: &String| [format!("{start}.{part}"), format!("{start}_{part}")];
+        spellings = spellings.iter().flat_map(both).collect();
+        spellings.retain(|start| first_from(start).is_some_and(|it| it.starts_with(start)));
+    }
+    let mut candidates = spellings.iter().filter_map(|spelling| first_from(spelling));
+    candidates.find(|other| names_collide(other.as_bytes(), name.as_bytes()))
 }
 
 fn placement(

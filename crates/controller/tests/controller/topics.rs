@@ -97,6 +97,26 @@ async fn one_bad_topic_spoils_only_itself_and_every_item_gets_an_answer() {
 }
 
 #[tokio::test]
+async fn a_name_collides_with_any_spelling_of_its_dots_and_underscores() {
+    let dir = tempfile::tempdir().unwrap();
+    let controller = started(dir.path()).await;
+    for name in ["a.b.c.d", "a.b_cc", "a_b.c", "_x."] {
+        create_one(&controller, name, 1).await;
+    }
+    for (name, expected) in [
+        ("a.b_c", ErrorCode::INVALID_TOPIC_EXCEPTION),
+        ("a_b_c_d", ErrorCode::INVALID_TOPIC_EXCEPTION),
+        (".x_", ErrorCode::INVALID_TOPIC_EXCEPTION),
+        ("a.b", ErrorCode::NONE),
+        ("a_b_c_e", ErrorCode::NONE),
+        ("a-b.c", ErrorCode::NONE),
+    ] {
+        let results = create(&controller, vec![topic(name, 1)]).await;
+        assert_eq!(ErrorCode(results[0].error_code), expected, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn an_answer_tells_counts_and_configurations_with_their_source() {
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(dir.path());
