@@ -130,12 +130,15 @@ fn log_end(broker: &Broker, key: TopicIdPartition) -> Option<i64> {
 /// be of the old records or of the new ones.
 async fn truncate(round: &Round<'_>, batch: &Batch, in_doubt: &mut Vec<TopicIdPartition>) -> bool {
     let image = round.broker.image();
+    let ids = topic_ids(batch);
     let rejoined = round.topics(&image, |it| {
-        it.desired == DesiredState::Mirroring && has_rejoined(&image, round.mirror, &it.topic)
+        ids.binary_search(&it.topic_id).is_ok()
+            && it.desired == DesiredState::Mirroring
+            && has_rejoined(&image, round.mirror, &it.topic)
     });
     let rejoined = BTreeSet::from_iter(rejoined.into_values());
     let mut groups = Vec::new();
-    let here = round.coordinators.read(&topic_ids(batch)).await;
+    let here = round.coordinators.read(&ids).await;
     let mut lowered = |stored: &StoredOffset, is_share: bool| {
         let key = plan::key(stored);
         let Waiting {

@@ -112,9 +112,9 @@ impl Cycle<'_> {
                     left.extend(<[_; 2]>::from(part.split_at(part.len() / 2)));
                 }
                 Err(why) => {
-                    let names = self.view.active.keys().map(Str::as_str);
-                    let names = names.filter(|it| selected.contains(it));
-                    found.extend(names.map(|topic| (topic, why.to_string())));
+                    let active = &self.view.active;
+                    let topics = selected.iter().filter_map(|it| active.get_key_value(*it));
+                    found.extend(topics.map(|(name, _)| (name.as_str(), why.to_string())));
                 }
             }
         }
