@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use tarn_mirror_model::archive::ArchiveAction;
-use tarn_mirror_model::drill::{PARTITIONS_PER_DECISION, copy_id};
+use tarn_mirror_model::drill::{copy_id, partitions_per_decision};
 use tarn_types::NodeId;
 use tarn_wire::messages::drill_mirror_topics_response::{
     DrillGroup, DrillOffset, DrillPartitionResult,
@@ -497,7 +497,7 @@ impl Restore<'_> {
                 ..named(log)
             });
             let next = logs.get(at + 1);
-            let is_full = part.len() >= PARTITIONS_PER_DECISION;
+            let is_full = part.len() >= partitions_per_decision(logs.len());
             if next.is_none_or(|it| is_full && it.topic_name != log.topic_name) {
                 let request = self.request(ArchiveAction::Create, std::mem::take(&mut part));
                 self.admin.call_own(&request).await?;

@@ -48,7 +48,11 @@ impl DrillAction {
 
 /// A decision takes no further topic when it creates or deletes so many partitions. A broker
 /// follows no later metadata, a failover's included, until it has opened or deleted their logs.
-pub const PARTITIONS_PER_DECISION: usize = 50;
+/// But each decision also costs a pass over all partitions, of which there are at least `total`.
+#[must_use]
+pub fn partitions_per_decision(total: usize) -> usize {
+    (total / 10).clamp(50, 500)
+}
 
 /// The id of the topic `name` that a drill or a restore creates.
 /// A hash, so that no caller can prepare a snapshot for the id of another topic.

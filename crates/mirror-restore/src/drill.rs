@@ -26,7 +26,7 @@ use tarn_mirror_control::{durable, stop};
 use tarn_mirror_model::archive::UNDO_TOPIC_PREFIX;
 use tarn_mirror_model::config::MirrorConfig;
 use tarn_mirror_model::config::applications::OFFSET_GAP_MAX;
-use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
+use tarn_mirror_model::drill::{DrillAction, partitions_per_decision};
 use tarn_mirror_model::effect::{Act, Effect};
 use tarn_mirror_model::partition::MirrorPartition;
 use tarn_mirror_model::task::{Task, blocking};
@@ -236,9 +236,10 @@ async fn list_or_delete(
         found
             .iter()
             .try_for_each(|it| need(&caller.rights, Delete, Resource::topic(&it.topic.name)))?;
-        let mut partitions = 0;
+        let all = image.topics().iter().map(|it| it.partitions.len());
+        let (mut partitions, partitions_max) = (0, partitions_per_decision(all.sum()));
         found.retain(|it| {
-            let has_room = partitions < PARTITIONS_PER_DECISION;
+            let has_room = partitions < partitions_max;
             partitions += it.topic.partitions.len();
             has_room
         });

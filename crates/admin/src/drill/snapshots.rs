@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tarn_client::{Bound, MetadataTopics, PartitionKey};
-use tarn_mirror_model::drill::{DrillAction, PARTITIONS_PER_DECISION};
+use tarn_mirror_model::drill::{DrillAction, partitions_per_decision};
 use tarn_types::NodeId;
 use tarn_wire::Str;
 use tarn_wire::messages::drill_mirror_topics_request::DrillPartition;
@@ -80,7 +80,8 @@ impl Drill<'_> {
         let mut part = Vec::new();
         while let Some(topic) = by_topic.next() {
             part.extend_from_slice(topic);
-            if part.len() >= PARTITIONS_PER_DECISION || by_topic.peek().is_none() {
+            if part.len() >= partitions_per_decision(partitions.len()) || by_topic.peek().is_none()
+            {
                 let request = self.request(DrillAction::Create, std::mem::take(&mut part));
                 self.admin.call_own(&request).await?;
             }

@@ -28,7 +28,7 @@ use tarn_admin::{
 };
 use tarn_client::Bound;
 use tarn_client::operations::{delete_topics_by_id, has_code};
-use tarn_mirror_model::drill::{PARTITIONS_PER_DECISION, copy_id};
+use tarn_mirror_model::drill::{copy_id, partitions_per_decision};
 use tarn_wire::{ErrorCode, Str, Uuid};
 
 use crate::copy::configs;
@@ -93,11 +93,12 @@ pub(crate) async fn remove(context: &Context<'_>, topics: &[TopicUndo], step: St
         .filter(|topic| topic.step == step)
         .filter_map(|topic| Some((topic, topic.task.staging_id?)))
         .peekable();
+    let partitions_max = partitions_per_decision(topics.iter().map(|it| it.partitions.len()).sum());
     let (mut part, mut partitions) = (Vec::new(), 0);
     while let Some((topic, id)) = staged.next() {
         part.push((staging_name(&topic.name), Uuid(id)));
         partitions += topic.partitions.len();
-        if partitions >= PARTITIONS_PER_DECISION || staged.peek().is_none() {
+        if partitions >= partitions_max || staged.peek().is_none() {
             delete_together(&context.tarn, &part).await?;
             (part, partitions) = (Vec::new(), 0);
         }
