@@ -8,6 +8,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 goals=$(grep -F -- "${1:-}" <<'GOALS'
 leave_other_mirrors_alone    isolation-p99-lag-ratio      max 1.5
 rates_of_broker              throttle-share-of-rate       min 0.93
+recovery::source_quotas      quota-live-lag-s             max 2
+recovery::source_quotas      quota-backlog-share          min 0.5
 each_fault_on_either_side    verify-cached-gb-per-s       min 1
 recovery::groups             group-sync-delay-ratio       max 1
 recovery::groups             group-sync-round-s           max 2

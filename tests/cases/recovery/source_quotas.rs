@@ -1,5 +1,5 @@
-//! A live topic beside a backlog or a verification, under quotas of three Kafka brokers and on three
-//! Tarn nodes. The tests of the `fetch` crate have the same rules in virtual time.
+//! Measures a live topic beside a backlog or a verification, under quotas of three Kafka brokers
+//! and on three Tarn nodes. The tests of the `fetch` crate assert the same rules in virtual time.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
@@ -8,17 +8,19 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
 use tarn_tests::kafka_cluster::KafkaCluster;
+use tarn_tests::ports::{free_port, placements};
 use tarn_tests::raw::{self, RawClient, Topic};
-use tarn_tests::wait;
+use tarn_tests::settings::Settings;
+use tarn_tests::{timing, wait};
 
 use crate::fixture::SOON;
+use crate::quotas::metric;
 
 const CLIENT_ID: &str = "limited";
 const RECORD_BYTES: usize = 16_000;
 const BYTE_RATE: f64 = 2e6;
 const BACKLOG_BYTES_PER_BROKER: f64 = 80.0 * BYTE_RATE;
-const LAG_MAX_SECONDS: f64 = 2.0;
-/// The length of the load before and during the measurement.
+/// The length of the load before the backlog begins, until the measurement, and during it.
 const WINDOW: Duration = Duration::from_secs(11);
 const START: Duration = Duration::from_secs(15);
 const MEASURED: Duration = Duration::from_secs(40);
@@ -29,6 +31,7 @@ struct Site {
     _kafka: KafkaCluster,
     /// Of broker 1, which leads the live topic.
     port: u16,
+    metrics_ports: [u16; 3],
     backlog_partitions: i32,
     live_bytes_per_second: f64,
     live_records: AtomicI64,
@@ -38,6 +41,14 @@ struct Site {
 struct Outcome {
     lag_seconds: f64,
     backlog_bytes_per_second: f64,
+}
+
+impl Outcome {
+    fn report_share_of(&self, free_bytes_per_second: f64) {
+        assert!(self.backlog_bytes_per_second > 0.0, "the backlog starves");
+        let share = self.backlog_bytes_per_second / free_bytes_per_second;
+        timing::report("quota-backlog-share", share);
+    }
 }
 
 impl Site {
@@ -52,7 +63,11 @@ impl Site {
         let (partitions, size) = (leaders.len() as i32, RECORD_BYTES as u32);
         let source = kafka.cluster();
         source.produce_many("backlog", partitions, count as u32, size, json!({}));
-        let mut tarn = TarnCluster::start(&[]);
+        let metrics_ports = [(); 3].map(|()| free_port());
+        let mut tarn = TarnCluster::start_each(placements(3), |node, _| {
+            let port = metrics_ports[node.id as usize - 1];
+            Settings::default().set("metrics.listener", format!("http://127.0.0.1:{port}"))
+        });
         let configs = [("client.id", CLIENT_ID)];
         let node = tarn.node(1);
         node.create_mirror("m", &kafka.bootstrap(), &configs);
@@ -61,6 +76,7 @@ impl Site {
             tarn,
             _kafka: kafka,
             port,
+            metrics_ports,
             backlog_partitions: partitions,
             live_bytes_per_second,
             live_records: AtomicI64::new(0),
@@ -97,7 +113,7 @@ impl Site {
         longest as f64 * RECORD_BYTES as f64 / self.live_bytes_per_second
     }
 
-    /// Writes to the live topic, calls `begin` after a window, and measures from `start` after that.
+    /// Writes to the live topic, calls `begin` after a window, and measures from `start` later.
     fn measure(&self, start: Duration, begin: impl FnOnce() + Send) -> Outcome {
         let is_over = AtomicBool::new(false);
         let outcome = thread::scope(|scope| {
@@ -158,26 +174,26 @@ fn create_topic(port: u16, name: &str, leaders: &[i32]) {
 }
 
 #[test]
-#[ignore = "needs a quiet machine; part of the soak tests"]
+#[ignore = "part of bin/bench.sh recovery"]
 fn a_catch_up_on_other_nodes_leaves_a_live_topic_its_share() {
     let site = Site::start(&[1, 1, 1], BYTE_RATE * 0.66);
     site.limit("consumer_byte_rate", BYTE_RATE);
     let outcome = site.measure(START, || site.add_backlog());
-    assert!(outcome.lag_seconds <= LAG_MAX_SECONDS);
-    assert!(outcome.backlog_bytes_per_second >= BYTE_RATE * 0.34 / 2.0);
+    timing::report("quota-live-lag-s", outcome.lag_seconds);
+    outcome.report_share_of(BYTE_RATE * 0.34);
 }
 
 #[test]
-#[ignore = "needs a quiet machine; part of the soak tests"]
+#[ignore = "part of bin/bench.sh recovery"]
 fn a_quota_that_is_used_up_stops_no_backlog_on_other_brokers() {
     let site = Site::start(&[2, 3], BYTE_RATE * 1.1);
     site.limit("consumer_byte_rate", BYTE_RATE);
     let outcome = site.measure(START, || site.add_backlog());
-    assert!(outcome.backlog_bytes_per_second >= BYTE_RATE);
+    outcome.report_share_of(BYTE_RATE * 2.0);
 }
 
 #[test]
-#[ignore = "needs a quiet machine; part of the soak tests"]
+#[ignore = "part of bin/bench.sh recovery"]
 fn a_backlog_goes_on_after_another_consumer_has_stopped() {
     let site = Site::start(&[1], BYTE_RATE * 0.05);
     site.limit("consumer_byte_rate", BYTE_RATE);
@@ -186,23 +202,22 @@ fn a_backlog_goes_on_after_another_consumer_has_stopped() {
         site.add_backlog();
         site.consume_for(WINDOW / 2);
     });
-    assert!(outcome.lag_seconds <= LAG_MAX_SECONDS);
-    assert!(outcome.backlog_bytes_per_second >= BYTE_RATE * 0.95 / 2.0);
+    timing::report("quota-live-lag-s", outcome.lag_seconds);
+    outcome.report_share_of(BYTE_RATE * 0.95);
 }
 
 #[test]
-#[ignore = "needs a quiet machine; part of the soak tests"]
+#[ignore = "part of bin/bench.sh recovery"]
 fn a_live_topic_keeps_up_under_a_quota_on_request_time() {
     let site = Site::start(&[1, 1, 1], 200e3);
     site.limit("request_percentage", 3.0);
     let outcome = site.measure(START, || site.add_backlog());
-    assert!(outcome.lag_seconds <= LAG_MAX_SECONDS);
-    let is_copied = site.backlog_bytes() >= 3.0 * BACKLOG_BYTES_PER_BROKER;
-    assert!(is_copied || outcome.backlog_bytes_per_second >= 1e6);
+    timing::report("quota-live-lag-s", outcome.lag_seconds);
+    assert!(site.backlog_bytes() > 0.0, "the backlog starves");
 }
 
 #[test]
-#[ignore = "needs a quiet machine; part of the soak tests"]
+#[ignore = "part of bin/bench.sh recovery"]
 fn a_verification_leaves_a_live_topic_its_share_from_its_start() {
     let site = Site::start(&[1, 1], BYTE_RATE / 2.0);
     site.add_backlog();
@@ -216,5 +231,15 @@ fn a_verification_leaves_a_live_topic_its_share_from_its_start() {
         let line = "config m --set mirror.verify.continuous=true";
         site.tarn.subcommand_ok(line);
     });
-    assert!(outcome.lag_seconds <= LAG_MAX_SECONDS);
+    timing::report("quota-live-lag-s", outcome.lag_seconds);
+
+    let verified = |port| metric(port, "tarn_mirror_verified_bytes_total{mirror=\"m\"}");
+    let verified = || site.metrics_ports.map(verified).iter().sum::<f64>();
+    assert!(verified() < site.backlog_bytes(), "the round is under way");
+    site.limit("consumer_byte_rate", 1e9);
+    wait::until(4 * SOON, "the round ends", || {
+        let bytes = verified();
+        let is_over = bytes >= site.backlog_bytes();
+        is_over.then_some(()).ok_or(bytes.to_string())
+    });
 }

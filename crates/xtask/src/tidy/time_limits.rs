@@ -45,7 +45,7 @@ const REMAINING: &[(&str, usize)] = &[
 /// These run on simulated time, or quote assertions.
 const EXEMPT: &[&str] = &[
     "crates/cli/tests/simulation/",
-    "crates/fetch/tests/engine/rates.rs",
+    "crates/fetch/tests/engine/rates",
     "crates/xtask/",
     "tests/model/",
 ];

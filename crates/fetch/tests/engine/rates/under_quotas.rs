@@ -65,7 +65,7 @@ impl Case {
             rule: Rule {
                 bytes_per_second: random.pick(&[5e6, 5e6, 7e6, 12e6]),
                 samples,
-                keeps_samples_longer: seed % 3 > 0,
+                keeps_samples_longer: !seed.is_multiple_of(3),
                 requests_per_second: None,
             },
             live_share: random.pick(&[0.0, 0.05, 0.2, 0.4, most, most]),
