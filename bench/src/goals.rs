@@ -570,7 +570,7 @@ mod tests {
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
         let expected = "P13 P14 X1 X3 X8 W1 X10 X11 X12 C1 C5 K1 K2 K3 K4 K5 F1 F2 F3 F4 \
-                        S1 S3 A1 A2 A3 H1 S4 S5 K6 I1 W2 W3 X9 Z2";
+                        S1 S3 A1 A2 A3 H1 S4 S5 K6 I1 W2 W3 X9 Z2 Z3";
         assert_eq!(ids.join(" "), expected);
     }
 }
