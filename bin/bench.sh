@@ -14,18 +14,7 @@ command -v cargo >/dev/null || { echo "bench.sh: Rust is missing: install it wit
 [ "$1" != recovery ] || exec bench/recovery.sh "${@:2}"
 target=${CARGO_TARGET_DIR:-$PWD/target}
 
-build_previous_release() {
-  local commit=fa04d19e
-  local tree=$target/released/$commit
-  # The harness stores the binary's name with the results.
-  export TARN_PREVIOUS_BIN=$tree/tarn-$commit
-  [ ! -x "$TARN_PREVIOUS_BIN" ] || return 0
-  mkdir -p "$tree"
-  git archive "$commit" | tar -xC "$tree"
-  # At that commit, the release profile has the full optimization.
-  (cd "$tree" && cargo build --release -q -p tarn-cli --target-dir target)
-  cp "$tree/target/release/tarn" "$TARN_PREVIOUS_BIN"
-}
+
 
 # The harness's dependencies switch on features in crates that tarn uses too. Built together with it,
 # tarn would be another program than users run; so each is built by a command of its own, tarn by the
@@ -39,11 +28,6 @@ case " $* " in
     # The harness says in a sentence what is missing when a scenario that is asked for needs it.
     if command -v java >/dev/null; then bin/fetch-kafka.sh 4.3.1 2.1.1 mirrormaker-4.3.1 >&2 || true; fi
     case " $* " in
-      *" --against none "* | *" --profile "*) ;;
-      *" standby "* | *" applications "* | *" append-cost "* | *" published "* | *" all "*)
-        [ -n "${TARN_PREVIOUS_BIN:-}" ] || build_previous_release ;;
-    esac
-    case " $* " in
       *" append-cost "* | *" published "* | *" all "*) tests/install.sh valgrind >&2 || true ;;
     esac
     case " $* " in
@@ -53,7 +37,7 @@ case " $* " in
       *" archive "* | *" published "* | *" all "*) tests/install.sh seaweedfs >&2 || true ;;
     esac
     case " $* " in
-      *" wan "* | *" standby-wan "* | *" untuned "* | *" traffic "* | *" X8 "* | *" published "* | *" all "*)
+      *" standby-wan "* | *" untuned "* | *" traffic "* | *" published "* | *" all "*)
         # The WAN link is made with `ip`.
         if ! command -v ip >/dev/null && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
           apt-get install -y -q iproute2 >&2 || true

@@ -28,8 +28,8 @@ pub mod measure {
     pub const SOURCE_ADDED_S_PER_GB: &str = "added source processor s/GB";
     /// The CPU of the source without a destination.
     pub const SOURCE_ALONE_S_PER_GB: &str = "source processor s/GB alone";
-    /// The CPU of three nodes as a multiple of that of one node in the same round.
-    pub const TIMES_ONE_NODE: &str = "times one node";
+    /// The idle time of the machine, as a share of one core.
+    pub const IDLE_PERCENT: &str = "% of a core idle";
     /// Syncs of one Tarn broker in a second.
     pub const SYNCS_PER_S: &str = "syncs/s";
     /// [`SYNCS_PER_S`] as a multiple of its value with 8 partitions in the same round.
@@ -93,7 +93,7 @@ pub mod measure {
     pub const FAILOVER_PROCESSOR_S: &str = "processor s to fail over";
 }
 
-/// The cases of K1 to K4. All but the last are paced.
+/// The cases of K1, K2 and K4. All but the last are paced.
 pub const KEYED_CASES: [&str; 4] = [
     "8 partitions",
     "100 partitions",
@@ -101,7 +101,7 @@ pub const KEYED_CASES: [&str; 4] = [
     "100 partitions, unthrottled",
 ];
 
-/// The cases of S1, S3 to S5 and H1.
+/// The cases of S1, H1 and H3.
 pub const STANDBY_CASES: [&str; 2] = ["100 partitions", "1,000 partitions"];
 
 /// The second case of `standby-wan`.
@@ -142,7 +142,7 @@ impl Better {
         use self::measure::*;
         match measure {
             MB_PER_S | TRANSACTIONS_PER_S | COMMITS_PER_S | PERCENT_OF_LINK
-            | PERCENT_OF_CONTROL => Self::More,
+            | PERCENT_OF_CONTROL | IDLE_PERCENT => Self::More,
             _ => Self::Less,
         }
     }
@@ -280,7 +280,6 @@ pub fn all() -> Vec<Goal> {
     goals.extend(coordination_goals());
     goals.extend(keyed_goals());
     goals.extend(recovery_goals());
-    goals.extend(standby_goals());
     goals.extend(archive_goals());
     goals.extend(everyday::goals());
     goals
@@ -322,57 +321,25 @@ fn stock_client_goals() -> Vec<Goal> {
 fn keyed_goals() -> Vec<Goal> {
     use measure::*;
     let (ratio, absolute) = (Bound::ratio, Bound::absolute);
-    let [_, hundred, thousand, unthrottled] = KEYED_CASES;
+    let [eight, hundred, thousand, unthrottled] = KEYED_CASES;
     let disk = [
         &KEYED_CASES.map(|name| case(name, DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0)))[..],
         &[hundred, thousand].map(|name| case(name, SYNC_GROWTH, absolute(1.25), absolute(1.0))),
     ]
     .concat();
-    let all = [
-        &KEYED_CASES.map(|name| case(name, PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0)))[..],
-        &KEYED_CASES.map(|name| case(name, P99_MS, ratio(1.0), ratio(2.0))),
-        &[case(unthrottled, MB_PER_S, ratio(1.3), ratio(2.0))],
-        &disk,
-    ]
-    .concat();
-    let of_rows = |rows: &[&str]| {
-        let is_measured = |it: &&Case| rows.contains(&it.name) && it.measure != SYNC_GROWTH;
-        Vec::from_iter(all.iter().filter(is_measured).cloned())
-    };
-    let tls = of_rows(&[hundred, unthrottled]);
-    let replicated = case(hundred, DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0));
+    let cpu = |name| case(name, PROCESSOR_S_PER_GB, ratio(2.0), ratio(4.0));
+    let top_rate = case(unthrottled, MB_PER_S, ratio(1.0), ratio(2.0));
+    let mut defaults = [&[eight, hundred, thousand].map(cpu)[..], &disk].concat();
+    defaults.push(top_rate.clone());
     let applications = vec![
-        case("", PROCESSOR_S_PER_GB, ratio(4.0), ratio(6.0)),
-        case("", DISK_BYTES_PER_BYTE, absolute(4.0), absolute(3.0)),
+        case("", PROCESSOR_S_PER_GB, ratio(3.0), ratio(6.0)),
+        case("", DISK_BYTES_PER_BYTE, absolute(3.0), absolute(2.0)),
     ];
     vec![
-        goal("K1", "Keyed producer", all),
-        goal("K2", "Keyed producer, three replicas", vec![replicated]),
-        goal("K3", "Keyed producer over TLS", tls),
+        goal("K1", "Keyed producer", defaults),
+        goal("K2", "Keyed producer, both syncing", vec![top_rate]),
         goal("K4", "Keyed producer, 2 ms added to each sync", disk),
         goal("K5", "Many slow producers and consumers", applications),
-    ]
-}
-
-fn standby_goals() -> Vec<Goal> {
-    use measure::*;
-    let (ratio, absolute) = (Bound::ratio, Bound::absolute);
-    let both =
-        |measure, target, stretch| STANDBY_CASES.map(|name| case(name, measure, target, stretch));
-    let one_node = [
-        both(PROCESSOR_S_PER_GB, ratio(10.0), ratio(20.0)),
-        both(SOURCE_ADDED_S_PER_GB, ratio(2.0), ratio(4.0)),
-        [STANDBY_CASES[1], FAR_STANDBY_CASE].map(|name| case(name, P99_MS, ratio(1.0), ratio(2.0))),
-    ];
-    let thousand = STANDBY_CASES[1];
-    let three_replicas = vec![
-        case(thousand, TIMES_ONE_NODE, absolute(3.5), absolute(3.0)),
-        case(thousand, DISK_BYTES_PER_BYTE, absolute(2.5), absolute(2.0)),
-        case(thousand, P99_MS, absolute(150.0), absolute(75.0)),
-    ];
-    vec![
-        goal("S1", "One node against MirrorMaker 2", one_node.concat()),
-        goal("S3", "Standby of three replicas", three_replicas),
     ]
 }
 
@@ -470,35 +437,24 @@ fn mirror_copy_goals() -> Vec<Goal> {
 fn mirror_wide_goals() -> Vec<Goal> {
     use measure::*;
     let absolute = Bound::absolute;
-    let wan = |name, stretch| case(name, PERCENT_OF_LINK, absolute(80.0), absolute(stretch));
+
     let share = |name, target| case(name, PERCENT_OF_CONTROL, absolute(target), absolute(95.0));
     let added = |name| case(name, SECONDS_ADDED, absolute(5.0), absolute(2.0));
-    vec![
-        goal(
-            "X8",
-            "Mirroring over a WAN",
-            vec![
-                wan("1 partition", 90.0),
-                wan("8 partitions", 95.0),
-                wan("500 partitions", 95.0),
-            ],
-        ),
-        goal(
-            "W1",
-            "A distant source with Kafka's defaults",
-            vec![
-                share("48 partitions", 80.0),
-                share("1 partition", 80.0),
-                share("verify", 40.0),
-                share("failback", 25.0),
-                case("following", MAX_MS, absolute(1_000.0), absolute(500.0)),
-                case("with loss", PERCENT_OF_LINK, absolute(60.0), absolute(80.0)),
-                added("500 topics, switchover"),
-                added("500 topics, failback"),
-                added("500 topics, mirroring again"),
-            ],
-        ),
-    ]
+    vec![goal(
+        "W1",
+        "A distant source with Kafka's defaults",
+        vec![
+            share("48 partitions", 80.0),
+            share("1 partition", 80.0),
+            share("verify", 40.0),
+            share("failback", 25.0),
+            case("following", MAX_MS, absolute(1_000.0), absolute(500.0)),
+            case("with loss", PERCENT_OF_LINK, absolute(60.0), absolute(80.0)),
+            added("500 topics, switchover"),
+            added("500 topics, failback"),
+            added("500 topics, mirroring again"),
+        ],
+    )]
 }
 
 fn mirror_end_goals() -> Vec<Goal> {
@@ -569,8 +525,8 @@ mod tests {
     #[test]
     fn every_goal_is_here_once() {
         let ids: Vec<&str> = all().iter().map(|goal| goal.id).collect();
-        let expected = "P13 P14 X1 X3 X8 W1 X10 X11 X12 C1 C5 K1 K2 K3 K4 K5 F1 F2 F3 F4 \
-                        S1 S3 A1 A2 A3 H1 S4 S5 K6 I1 W2 W3 X9 Z2 Z3";
+        let expected = "P13 P14 X1 X3 W1 X10 X11 X12 C1 C5 K1 K2 K4 K5 F1 F2 F3 F4 \
+                        A1 A2 A3 H1 H3 S1 I1 W2 W3 Z2 Z3";
         assert_eq!(ids.join(" "), expected);
     }
 }

@@ -14,7 +14,6 @@ pub mod log_files;
 pub mod machine;
 pub mod mirroring;
 pub mod mm2;
-pub mod previous;
 pub mod process;
 pub mod profile;
 pub mod report;

@@ -23,8 +23,8 @@ struct Arguments {
     /// "settings [SCENARIO...]" compares default and tuned configs of MirrorMaker 2
     #[arg(required = true, value_name = "SCENARIO")]
     what: Vec<String>,
-    /// Systems to compare with: a comma-separated list of kafka, mm2 and previous, or none
-    #[arg(long, default_value = "kafka,mm2,previous")]
+    /// Systems to compare with: a comma-separated list of kafka and mm2, or none
+    #[arg(long, default_value = "kafka,mm2")]
     against: String,
     /// Rounds per system (default: 3)
     #[arg(long)]
@@ -164,9 +164,8 @@ fn options(arguments: &Arguments) -> Result<Options> {
         match name {
             "kafka" => against.push(Side::Kafka),
             "mm2" => against.push(Side::Mm2),
-            "previous" => against.push(Side::Previous),
             "none" => {}
-            other => bail!("--against knows kafka, mm2, previous and none, not {other:?}"),
+            other => bail!("--against knows kafka, mm2 and none, not {other:?}"),
         }
     }
     let smoke = !arguments.is_published();
@@ -270,17 +269,17 @@ mod tests {
             let what: Vec<String> = what.iter().map(|&name| name.to_owned()).collect();
             with_settings(&what).map(|all| all.iter().map(|s| s.name()).collect::<Vec<_>>())
         };
-        assert!(!names(&[]).unwrap().contains(&"wan"));
-        assert_eq!(names(&["X1", "wan"]).unwrap(), ["mirror-copy"]);
-        let said = names(&["wan"]).unwrap_err().to_string();
-        assert_eq!(said, "wan has no MirrorMaker 2 settings to compare");
+        assert!(!names(&[]).unwrap().contains(&"untuned"));
+        assert_eq!(names(&["X1", "untuned"]).unwrap(), ["mirror-copy"]);
+        let said = names(&["untuned"]).unwrap_err().to_string();
+        assert_eq!(said, "untuned has no MirrorMaker 2 settings to compare");
     }
 
     #[test]
     fn an_unknown_name_is_answered_with_the_known_ones() {
         let said = choose(&["P99".to_owned()]).err().unwrap().to_string();
         assert!(
-            said.starts_with("unknown scenario \"P99\"; choose from: all, production,"),
+            said.starts_with("unknown scenario \"P99\"; choose from: all, standby,"),
             "{said}"
         );
     }

@@ -1,7 +1,7 @@
 //! MirrorMaker 2 and the Kafka that it writes to, as one side of the mirror goals. MirrorMaker 2
-//! runs as its source connector in a Connect worker (the heartbeat and checkpoint connectors, which
-//! copy no records, are left out in its favour): so topics can be added to one that is warm, by the
-//! worker's REST interface, as a user would.
+//! runs as connectors in a Connect worker, so that topics can be added to one that is warm, by the
+//! worker's REST interface. The heartbeat connector is left out in its favor, and so is the
+//! checkpoint connector in a bulk copy.
 //!
 //! The settings are here; which of them a goal takes is said by its scenario, and `settings` tries
 //! them against the documented defaults.
@@ -12,7 +12,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 use tarn_tests::jars::{self, Logging};
 use tarn_tests::kafka::Kafka;
 use tarn_tests::pki::Keys;
@@ -27,7 +27,8 @@ pub const VERSION: &str = jars::MIRROR_MAKER;
 const HEAP_MB: u32 = 1024;
 const START_LIMIT: Duration = Duration::from_secs(90);
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-const CONNECTOR: &str = "mirror";
+const SOURCE_CONNECTOR: &str = "MirrorSourceConnector";
+const CHECKPOINT_CONNECTOR: &str = "MirrorCheckpointConnector";
 const SOURCE_ALIAS: &str = "source";
 const SAME_NAMES: &str = "org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
 
@@ -91,8 +92,9 @@ pub fn for_throughput(ctx: &Ctx) -> Tuning {
 /// A running pair.
 #[derive(Debug)]
 pub struct Mm2 {
-    /// The Kafka that it writes to.
-    kafka: Kafka,
+    /// The Kafka that it writes to, with a replica on each broker.
+    brokers: Vec<Kafka>,
+    connectors: &'static [&'static str],
     target: String,
     worker: Process,
     rest: u16,
@@ -111,16 +113,22 @@ impl Mm2 {
     pub fn start(ctx: &Ctx, source: &Source, tuning: Tuning) -> Result<Self> {
         Ok(Self {
             source_keys: source.client_keys().clone(),
-            ..Self::start_before(ctx, &source.bootstrap(), ctx.kafka(&[]), tuning)?
+            connectors: &[SOURCE_CONNECTOR],
+            ..Self::start_before(ctx, &source.bootstrap(), vec![ctx.kafka(&[])], tuning)?
         })
     }
 
-    /// Starts the worker between the cluster at `source` and `kafka`.
+    /// Starts the worker between the cluster at `source` and `brokers`. It syncs offsets too.
     ///
     /// # Errors
     /// The worker does not come up.
-    pub fn start_before(ctx: &Ctx, source: &str, kafka: Kafka, tuning: Tuning) -> Result<Self> {
-        let target = kafka.bootstrap();
+    pub fn start_before(
+        ctx: &Ctx,
+        source: &str,
+        brokers: Vec<Kafka>,
+        tuning: Tuning,
+    ) -> Result<Self> {
+        let target = brokers[0].bootstrap();
         let scratch = ctx.scratch("mm2");
         let rest = free_port();
         let mut config = format!(
@@ -145,7 +153,8 @@ impl Mm2 {
             .arg(&file);
         let worker = Process::spawn("MirrorMaker 2", command, &scratch.path().join("log"))?;
         let mut mm2 = Self {
-            kafka,
+            brokers,
+            connectors: &[SOURCE_CONNECTOR, CHECKPOINT_CONNECTOR],
             target,
             worker,
             rest,
@@ -159,16 +168,17 @@ impl Mm2 {
         Ok(mm2)
     }
 
-    /// The Kafka it writes to.
+    /// The brokers that it writes to.
     #[must_use]
-    pub fn kafka(&self) -> &Kafka {
-        &self.kafka
+    pub fn brokers(&self) -> &[Kafka] {
+        &self.brokers
     }
 
-    /// Worker and broker.
+    /// Worker and brokers.
     #[must_use]
-    pub fn pids(&self) -> [u32; 2] {
-        [self.worker.id(), self.kafka().process().id()]
+    pub fn pids(&self) -> Vec<u32> {
+        let brokers = self.brokers.iter().map(|it| it.process().id());
+        [self.worker.id()].into_iter().chain(brokers).collect()
     }
 
     /// Fails with the end of the worker's log when it is gone.
@@ -192,12 +202,8 @@ impl Mm2 {
     /// The worker refuses.
     pub fn add(&mut self, pattern: &str) -> Result<()> {
         self.topics.push(pattern.to_owned());
-        let mut config = Map::new();
+        let (mut config, replicas) = (Map::new(), self.brokers.len().to_string());
         let entries = [
-            (
-                "connector.class",
-                "org.apache.kafka.connect.mirror.MirrorSourceConnector",
-            ),
             ("source.cluster.alias", SOURCE_ALIAS),
             ("target.cluster.alias", "target"),
             ("source.cluster.bootstrap.servers", &self.source),
@@ -205,7 +211,9 @@ impl Mm2 {
             ("replication.policy.class", SAME_NAMES),
             ("topics", &self.topics.join(",")),
             ("tasks.max", "1"),
-            ("replication.factor", "1"),
+            ("replication.factor", &replicas),
+            ("checkpoints.topic.replication.factor", &replicas),
+            ("sync.group.offsets.enabled", "true"),
             ("sync.topic.acls.enabled", "false"),
         ];
         for (key, value) in entries.iter().chain(self.tuning.connector()) {
@@ -214,26 +222,32 @@ impl Mm2 {
         for (key, value) in &self.source_keys {
             config.insert(format!("source.cluster.{key}"), json!(value));
         }
-        let path = format!("/connectors/{CONNECTOR}/config");
-        let (status, body) = self.call("PUT", &path, &Value::Object(config).to_string())?;
-        ensure!(
-            (200..300).contains(&status),
-            "MirrorMaker 2 refuses {pattern}: {status} {body}"
-        );
+        for name in self.connectors {
+            let class = format!("org.apache.kafka.connect.mirror.{name}");
+            config.insert("connector.class".to_owned(), json!(class));
+            let path = format!("/connectors/{name}/config");
+            let (status, body) = self.call("PUT", &path, &json!(config).to_string())?;
+            ensure!(
+                (200..300).contains(&status),
+                "MirrorMaker 2 refuses {pattern}: {status} {body}"
+            );
+        }
         Ok(())
     }
 
-    /// Deletes the connector.
+    /// Deletes the connectors.
     ///
     /// # Errors
     /// The worker rejects the request.
     pub fn stop(&mut self) -> Result<()> {
         self.topics.clear();
-        let (status, body) = self.call("DELETE", &format!("/connectors/{CONNECTOR}"), "")?;
-        ensure!(
-            status == 204,
-            "MirrorMaker 2 does not stop: {status} {body}"
-        );
+        for name in self.connectors {
+            let (status, body) = self.call("DELETE", &format!("/connectors/{name}"), "")?;
+            ensure!(
+                status == 204,
+                "MirrorMaker 2 does not stop: {status} {body}"
+            );
+        }
         Ok(())
     }
 

@@ -88,6 +88,15 @@ pub(crate) fn children_cpu_s() -> Result<f64> {
     Ok((usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6)
 }
 
+/// The time for which the cores of the machine have been idle, added up.
+///
+/// # Errors
+/// The kernel does not report it.
+pub fn idle_seconds() -> Result<f64> {
+    let uptime = fs::read_to_string("/proc/uptime")?;
+    Ok(uptime.split_whitespace().last().unwrap_or("").parse()?)
+}
+
 /// The CPU seconds that the JIT compiler threads of these JVMs have used since they started.
 #[must_use]
 pub fn jit_cpu_s(pids: &[u32]) -> f64 {

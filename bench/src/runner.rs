@@ -11,7 +11,6 @@ use anyhow::{Result, anyhow, bail};
 
 use crate::busy::{Others, PERCENT_MAX, Snapshot};
 use crate::machine::{self, Machine};
-use crate::previous;
 use crate::scenario::{Ctx, ROUNDS, Rounds, Sample, Scenario, Side};
 use crate::store::{Record, Round, Store};
 
@@ -115,13 +114,7 @@ fn prepare(setup: &mut dyn Rounds, ctx: &Ctx, plan: &[(u32, Side)]) -> Vec<(Side
     let mut failed = Vec::new();
     for side in sides.into_iter().rev() {
         ctx.progress(format!("preparing {}", side.title()));
-        let prepared = previous::run_as(side, || {
-            if side == Side::Previous {
-                ctx.remark(format!("the previous release is {}", previous::name()?));
-            }
-            guarded(|| setup.prepare(ctx, side))
-        });
-        if let Err(error) = prepared {
+        if let Err(error) = guarded(|| setup.prepare(ctx, side)) {
             let said = format!("preparing {} failed: {error:#}", side.title());
             ctx.remark(for_the_report(&said));
             failed.push((side, said));
@@ -192,7 +185,7 @@ pub(crate) fn for_the_report(said: &str) -> String {
 
 /// The sides that a scenario runs with.
 fn sides(scenario: &dyn Scenario, options: &Options) -> Vec<Side> {
-    let mut sides = scenario.peers();
+    let mut sides = Vec::from_iter(scenario.rival());
     sides.retain(|peer| options.against.contains(peer));
     sides.insert(0, Side::Tarn);
     sides
@@ -269,7 +262,7 @@ pub(crate) fn one_round(
 ) -> Result<Round> {
     let (before, started_unix_s) = (Snapshot::take(), unix_s());
     let load_average = load_average();
-    let samples = previous::run_as(side, || guarded(|| rounds.round(ctx, side)))?;
+    let samples = guarded(|| rounds.round(ctx, side))?;
     let others_during = before.others_since(std::process::id());
     if let Some(bad) = samples.iter().find(|s| !s.value.is_finite()) {
         bail!(

@@ -39,8 +39,6 @@ pub enum Side {
     Kafka,
     /// MirrorMaker 2 and the Kafka that it writes to.
     Mm2,
-    /// The previous release of Tarn.
-    Previous,
 }
 
 impl Side {
@@ -51,7 +49,6 @@ impl Side {
             Self::Tarn => "Tarn",
             Self::Kafka => "Kafka",
             Self::Mm2 => "MirrorMaker 2",
-            Self::Previous => "Previous Tarn",
         }
     }
 }
@@ -118,11 +115,6 @@ pub trait Scenario: Sync {
 
     /// Whom it is measured against; `None`: Tarn only.
     fn rival(&self) -> Option<Side>;
-
-    /// All systems that it is measured against.
-    fn peers(&self) -> Vec<Side> {
-        self.rival().into_iter().collect()
-    }
 
     /// What the rival runs with in its goals: the better of both, as `settings` found by trial.
     fn rival_settings(&self) -> RivalSettings {

@@ -79,9 +79,7 @@ fn line(
 ) -> Line {
     let spread = |side| record.and_then(|record| record.spread(side, id, case, measure));
     let own = spread(Side::Tarn);
-    let rival = [Side::Kafka, Side::Mm2, Side::Previous]
-        .into_iter()
-        .find_map(spread);
+    let rival = [Side::Kafka, Side::Mm2].into_iter().find_map(spread);
     let ratio = match (better, own, rival) {
         (Some(better), Some(own), Some(rival)) => {
             Some(goals::ratio(better, own.median, rival.median))

@@ -175,6 +175,16 @@ impl Kafka {
             .unwrap_or_else(|e| panic!("kafka {KAFKA_CURRENT}: {e:#}"))
     }
 
+    /// As [`Kafka::start_measured`], with so many nodes that are broker and controller each.
+    ///
+    /// # Panics
+    /// When one does not come up.
+    #[must_use]
+    pub fn start_measured_cluster(nodes: usize, settings: &[(&str, &str)]) -> Vec<Self> {
+        let settings = vec![settings.to_vec(); nodes];
+        Self::start_placed(Jvm::Measured, None, &placements(nodes), &settings)
+    }
+
     /// As [`Kafka::start_measured`], in the network namespace `namespace`, where it listens on
     /// `address`.
     ///

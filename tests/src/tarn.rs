@@ -5,7 +5,6 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -20,42 +19,13 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 
-static SUBSTITUTE: Mutex<Option<PathBuf>> = Mutex::new(None);
-
-fn substitute() -> MutexGuard<'static, Option<PathBuf>> {
-    SUBSTITUTE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// While it exists, all threads start another [`program`]. It is for the benchmarks, which measure
-/// one build at a time; cases run in parallel and use [`run_under`].
-#[derive(Debug)]
-pub struct Substitute(());
-
-impl Substitute {
-    /// Replaces the program.
-    #[must_use]
-    pub fn new(program: PathBuf) -> Self {
-        *substitute() = Some(program);
-        Self(())
-    }
-}
-
-impl Drop for Substitute {
-    fn drop(&mut self) {
-        *substitute() = None;
-    }
-}
-
-/// The `tarn` program: a [`Substitute`], else `TARN_BIN`, else the one that cargo built for the
-/// profile of this test or program.
+/// The `tarn` program: `TARN_BIN`, or else the one that cargo built for the profile of this test or
+/// program.
 ///
 /// # Panics
 /// When there is none; the text says how to build it.
 #[must_use]
 pub fn program() -> PathBuf {
-    if let Some(path) = substitute().clone() {
-        return path;
-    }
     if let Some(path) = std::env::var_os("TARN_BIN") {
         return path.into();
     }

@@ -1,7 +1,9 @@
 //! The targets for what a standby costs every day: its source, its link and its own nodes.
 
 use super::measure::*;
-use super::{Bound, Case, Goal, PARTITION_CASES, STANDBY_CASES, UNEVEN_CASES, case, goal};
+use super::{
+    Bound, Case, FAR_STANDBY_CASE, Goal, PARTITION_CASES, STANDBY_CASES, UNEVEN_CASES, case, goal,
+};
 
 pub(super) fn goals() -> Vec<Goal> {
     let mut goals = cpu_goals();
@@ -23,31 +25,23 @@ fn limit(name: &'static str, measure: &'static str, limits: [f64; 2]) -> Case {
 }
 
 fn cpu_goals() -> Vec<Goal> {
-    let thousand = STANDBY_CASES[1];
-    let added = |name| case(name, SOURCE_ADDED_S_PER_GB, share(0.5), share(0.25));
-    let cpu = |name, target| vec![case(name, PROCESSOR_S_PER_GB, share(target), share(0.5))];
+    let at_most = |name, measure, most| case(name, measure, share(most), share(most / 2.0));
+    let lag = |name| [P50_MS, P99_MS].map(|measure| at_most(name, measure, 1.0));
+    let standby = |cpu_share| {
+        let costs = |name| {
+            let cpu = at_most(name, PROCESSOR_S_PER_GB, cpu_share);
+            [cpu, at_most(name, SOURCE_ADDED_S_PER_GB, 0.5)]
+        };
+        [STANDBY_CASES.map(costs), STANDBY_CASES.map(lag)]
+            .concat()
+            .concat()
+    };
+    let distant = [STANDBY_CASES[1], FAR_STANDBY_CASE].map(lag).concat();
     let instructions = limit("", INSTRUCTIONS, [50_000.0, 45_000.0]);
-    let lag = |measure| case(thousand, measure, share(1.0), share(0.5));
-    let mut production = Vec::from(STANDBY_CASES.map(added));
-    production.extend([lag(P50_MS), lag(P99_MS)]);
-    production.extend(cpu(thousand, 0.6));
     vec![
-        goal("H1", "Production against MirrorMaker 2", production),
-        goal(
-            "S4",
-            "One node against the previous release",
-            cpu(thousand, 0.6),
-        ),
-        goal(
-            "S5",
-            "Three replicas against the previous release",
-            cpu(thousand, 0.65),
-        ),
-        goal(
-            "K6",
-            "Slow clients against the previous release",
-            cpu("", 0.7),
-        ),
+        goal("H1", "A standby of one replica", standby(0.25)),
+        goal("H3", "A standby of three replicas", standby(0.5)),
+        goal("S1", "A distant standby", distant),
         goal(
             "I1",
             "A mirrored append over three replicas",
@@ -66,11 +60,10 @@ fn link_goals() -> Vec<Goal> {
         limit("first point", SECONDS, [5.0, 3.0]),
     ]);
     let failback = limit("failback near Kafka", PERCENT_OF_CONTROL, [25.0, 95.0]);
-    let stored = limit("1 uneven partition", PERCENT_OF_LINK, [90.0, 95.0]);
+
     vec![
         goal("W2", "Traffic from a distant source", traffic),
         goal("W3", "A failback that runs near Kafka", vec![failback]),
-        goal("X9", "Uneven batches on a limited link", vec![stored]),
     ]
 }
 

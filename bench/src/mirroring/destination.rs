@@ -39,7 +39,7 @@ impl Destination {
     /// A process does not come up.
     pub fn start(ctx: &Ctx, side: Side, source: &Source, tuning: Tuning) -> Result<Self> {
         match side {
-            Side::Tarn | Side::Previous => {
+            Side::Tarn => {
                 let tarn = ctx.tarn(&[]);
                 tarn.create_mirror(
                     MIRROR,
@@ -58,7 +58,7 @@ impl Destination {
     pub fn port(&self) -> u16 {
         match self {
             Self::Tarn(tarn) => tarn.port(),
-            Self::Mm2(mm2) => mm2.kafka().port(),
+            Self::Mm2(mm2) => mm2.brokers()[0].port(),
         }
     }
 
@@ -67,7 +67,7 @@ impl Destination {
     pub fn pids(&mut self) -> Vec<u32> {
         match self {
             Self::Tarn(tarn) => vec![tarn.process().id()],
-            Self::Mm2(mm2) => mm2.pids().to_vec(),
+            Self::Mm2(mm2) => mm2.pids(),
         }
     }
 

@@ -68,6 +68,6 @@ fn panel(canvas: &mut Canvas, (x, y): (f64, f64), title: &str, data: &Figure) {
 fn color(side: Side) -> &'static str {
     match side {
         Side::Tarn => "#4c9bd4",
-        Side::Kafka | Side::Mm2 | Side::Previous => "#e5a361",
+        Side::Kafka | Side::Mm2 => "#e5a361",
     }
 }

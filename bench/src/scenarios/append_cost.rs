@@ -47,7 +47,7 @@ impl Scenario for AppendCost {
     }
 
     fn rival(&self) -> Option<Side> {
-        Some(Side::Previous)
+        None
     }
 
     /// The source is a Tarn too, so the gates need no Java.

@@ -12,7 +12,6 @@ use crate::process::jit_cpu_s;
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
 const GOAL: &str = "K5";
-const PREVIOUS_GOAL: &str = "K6";
 const TOPICS: u32 = 25;
 const PARTITIONS_PER_TOPIC: i32 = 12;
 /// Records per second of all producers.
@@ -36,15 +35,11 @@ impl Scenario for Applications {
     }
 
     fn goals(&self) -> &'static [&'static str] {
-        &[GOAL, PREVIOUS_GOAL]
+        &[GOAL]
     }
 
     fn rival(&self) -> Option<Side> {
         Some(Side::Kafka)
-    }
-
-    fn peers(&self) -> Vec<Side> {
-        vec![Side::Kafka, Side::Previous]
     }
 
     fn about(&self) -> &'static str {
@@ -96,7 +91,7 @@ impl Rounds for Load {
         self.sides.round(ctx, side, |broker| {
             with_clients(&mut self.client, broker, |client| {
                 send(ctx, client, RATE, SETTLE_MS)?;
-                broker.profiled(ctx, "applications", || measured(ctx, client, broker, side))
+                broker.profiled(ctx, "applications", || measured(ctx, client, broker))
             })
         })
     }
@@ -118,12 +113,7 @@ fn send(ctx: &Ctx, client: &mut JavaClient, rate: u64, millis: u64) -> Result<[f
     client.run(&format!("send {rate} {}", ctx.scaled(millis, 200)))
 }
 
-fn measured(
-    ctx: &Ctx,
-    client: &mut JavaClient,
-    broker: &Broker,
-    side: Side,
-) -> Result<Vec<Sample>> {
+fn measured(ctx: &Ctx, client: &mut JavaClient, broker: &Broker) -> Result<Vec<Sample>> {
     let written_before = disk::written_bytes()?;
     let jit_before = jit_cpu_s(&[broker.pid()]);
     let meter = broker.meter();
@@ -138,14 +128,6 @@ fn measured(
         (measure::P50_MS, p50),
         (measure::P99_MS, p99),
     ];
-    let goals: &[&'static str] = match side {
-        Side::Tarn => &[GOAL, PREVIOUS_GOAL],
-        Side::Previous => &[PREVIOUS_GOAL],
-        Side::Kafka | Side::Mm2 => &[GOAL],
-    };
-    let mut samples = Vec::new();
-    for &goal in goals {
-        samples.extend(figures.map(|(name, value)| Sample::new(goal, "", name, value)));
-    }
-    Ok(samples)
+    let sample = |(name, value)| Sample::new(GOAL, "", name, value);
+    Ok(figures.map(sample).into())
 }

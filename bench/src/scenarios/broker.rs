@@ -14,6 +14,9 @@ pub(crate) const VALUE_BYTES: usize = 1_000;
 /// Partitions of the topics that are written to.
 pub(crate) const PARTITIONS: i32 = 8;
 
+/// Makes Kafka sync before it acknowledges, as Tarn does by default.
+pub(crate) const SYNCS_EVERY_APPEND: (&str, &str) = ("log.flush.interval.messages", "1");
+
 /// A broker under test.
 #[derive(Debug)]
 pub(crate) struct Broker {
@@ -29,10 +32,10 @@ enum System {
 }
 
 impl Broker {
-    /// Starts a fresh one. Both sides get the same `settings`.
+    /// Starts a fresh one.
     pub(crate) fn start(ctx: &Ctx, side: Side, settings: &[(&str, &str)]) -> Self {
         let (system, bootstrap, pid) = match side {
-            Side::Tarn | Side::Previous => {
+            Side::Tarn => {
                 let mut tarn = ctx.tarn(settings);
                 let (bootstrap, pid) = (tarn.bootstrap(), tarn.process().id());
                 (System::Tarn(tarn), bootstrap, pid)

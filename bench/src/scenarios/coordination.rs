@@ -1,9 +1,8 @@
-//! C1 and C5: transactions and offset commits, with default settings. The loads are in
-//! `bench/java/Coordination.java`.
+//! C1 and C5: transactions and offset commits. The loads are in `bench/java/Coordination.java`.
 
 use anyhow::Result;
 
-use super::broker::{Broker, PARTITIONS};
+use super::broker::{Broker, PARTITIONS, SYNCS_EVERY_APPEND};
 use super::java_client::JavaClient;
 use super::running::Running;
 use crate::goals::measure;
@@ -14,13 +13,36 @@ const PERIOD_MS: u64 = 4_000;
 /// Each load with the steps of its warm-up: for cold JVMs, and for Tarn once the client is warm.
 const WARM_STEPS: [(&str, u64, u64); 2] = [("transactions", 15, 2), ("commits", 4, 1)];
 
-/// The scenario.
-#[derive(Debug)]
-pub struct Coordination;
+macro_rules! about {
+    ($kafka:literal) => {
+        concat!(
+            $kafka,
+            " One node, Java clients 4.3.1, otherwise defaults on all sides, so Tarn syncs before \
+             it acknowledges. The brokers and the client's JVM run for all rounds. Warm-up: 60 s \
+             of transactions and 16 s of commits from 16 clients; Tarn follows with the warm \
+             client, for 8 s and 4 s. Each round: transactions of ten 100-byte records in two \
+             partitions, where the commit includes flushing the records, for 4 s from 16 \
+             producers and then from one; commitSync of one offset by consumers that each have \
+             their own group and an assigned partition, likewise."
+        )
+    };
+}
+
+/// The scenarios.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coordination {
+    /// Both brokers have their defaults.
+    Defaults,
+    /// Kafka syncs before it acknowledges too.
+    BothSync,
+}
 
 impl Scenario for Coordination {
     fn name(&self) -> &'static str {
-        "coordination"
+        match self {
+            Self::Defaults => "coordination",
+            Self::BothSync => "coordination-synced",
+        }
     }
 
     fn goals(&self) -> &'static [&'static str] {
@@ -32,13 +54,10 @@ impl Scenario for Coordination {
     }
 
     fn about(&self) -> &'static str {
-        "One node, Java clients 4.3.1, defaults on all sides, so Tarn syncs before it acknowledges \
-         and Kafka does not. The brokers and the client's JVM run for all rounds. Warm-up: \
-         60 s of transactions and 16 s of commits from 16 clients; Tarn follows with the warm \
-         client, for 8 s and 4 s. Each round: transactions of ten 100-byte records in two \
-         partitions, where the commit includes flushing the records, for 4 s from 16 producers \
-         and then from one; commitSync of one offset by consumers that each have their own group \
-         and an assigned partition, likewise."
+        match self {
+            Self::Defaults => about!("Kafka does not sync."),
+            Self::BothSync => about!("Kafka has log.flush.interval.messages=1."),
+        }
     }
 
     fn disk_bytes(&self, _ctx: &Ctx) -> u64 {
@@ -47,6 +66,7 @@ impl Scenario for Coordination {
 
     fn setup(&self, _ctx: &Ctx) -> Result<Box<dyn Rounds + '_>> {
         Ok(Box::new(Loads {
+            variant: *self,
             client: JavaClient::start("Coordination.java")?,
             sides: Running::new(),
         }))
@@ -54,6 +74,7 @@ impl Scenario for Coordination {
 }
 
 struct Loads {
+    variant: Coordination,
     /// Shared by both sides, so both get an equally warm client.
     client: JavaClient,
     sides: Running<Broker>,
@@ -61,7 +82,8 @@ struct Loads {
 
 impl Rounds for Loads {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let broker = Broker::start(ctx, side, &[]);
+        let syncs = self.variant == Coordination::BothSync && side == Side::Kafka;
+        let broker = Broker::start(ctx, side, syncs.then_some(SYNCS_EVERY_APPEND).as_slice());
         let (client, to) = (&mut self.client, broker.bootstrap());
         broker.create_topic("ledger", PARTITIONS)?;
         let is_cold = broker.is_kafka() || self.sides.is_empty();

@@ -1,15 +1,14 @@
-//! K1 to K4: the stock Java producer with random keys, which spreads small batches over many
+//! K1, K2 and K4: the stock Java producer with random keys, which spreads small batches over many
 //! partitions. The load is in `bench/java/KeyedProduce.java`.
 
-mod brokers;
-mod tls;
+mod broker;
 
 use std::time::Instant;
 
 use anyhow::Result;
 
-use self::brokers::Brokers;
-pub use self::brokers::Variant;
+use self::broker::Broker;
+pub use self::broker::Variant;
 use super::java_client::JavaClient;
 use super::running::Running;
 use crate::disk;
@@ -36,7 +35,7 @@ macro_rules! about {
     ($brokers:literal) => {
         concat!(
             $brokers,
-            " Defaults on all sides, so Tarn syncs before it acknowledges and Kafka does not. One \
+            " Otherwise both have their defaults, so Tarn syncs before it acknowledges. One \
              Java producer 4.3.1 sends 1,000-byte values with random 16-byte keys: 5,000 records/s \
              to 8, 100 and 1,000 partitions for 8 s each, then unthrottled to 100 for 6 s. The \
              brokers and the client's JVM run for all rounds. Warm-up: single-record batches \
@@ -45,7 +44,7 @@ macro_rules! about {
              Bytes are value bytes. Paced latency counts from the scheduled send \
              time; unthrottled latency is mostly time in the producer's buffer. Disk bytes are \
              counted at the block device, between a sync of the file system before the row and one \
-             after it. CPU is that of all brokers; disk bytes and syncs are per broker."
+             after it."
         )
     };
 }
@@ -54,8 +53,7 @@ impl Scenario for Variant {
     fn name(&self) -> &'static str {
         match self {
             Self::Plain => "keyed-produce",
-            Self::Replicated => "keyed-produce-rf3",
-            Self::Tls => "keyed-produce-tls",
+            Self::BothSync => "keyed-produce-synced",
             Self::SlowSync => "keyed-produce-slow-sync",
         }
     }
@@ -63,25 +61,20 @@ impl Scenario for Variant {
     fn goals(&self) -> &'static [&'static str] {
         match self {
             Self::Plain => &["K1"],
-            Self::Replicated => &["K2"],
-            Self::Tls => &["K3"],
+            Self::BothSync => &["K2"],
             Self::SlowSync => &["K4"],
         }
     }
 
     fn rival(&self) -> Option<Side> {
-        // Three Kafka brokers would saturate a small machine.
-        (*self != Self::Replicated).then_some(Side::Kafka)
+        Some(Side::Kafka)
     }
 
     fn about(&self) -> &'static str {
         match self {
-            Self::Plain => about!("One node."),
-            Self::Replicated => about!(
-                "Three replicas, min.insync.replicas=2; only the paced row of 100 partitions."
-            ),
-            Self::Tls => about!(
-                "One node, TLS 1.3 with TLS_AES_256_GCM_SHA384; only the rows of 100 partitions."
+            Self::Plain => about!("One node; Kafka does not sync."),
+            Self::BothSync => about!(
+                "One node; Kafka has log.flush.interval.messages=1. Only the rows of 100 partitions."
             ),
             Self::SlowSync => about!("One node; a preloaded library adds 2 ms to each sync."),
         }
@@ -107,28 +100,28 @@ struct Keyed {
     variant: Variant,
     /// Shared by both sides, so both get an equally warm client.
     client: JavaClient,
-    sides: Running<Brokers>,
+    sides: Running<Broker>,
 }
 
 impl Rounds for Keyed {
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        let mut brokers = Brokers::start(ctx, side, self.variant)?;
+        let broker = Broker::start(ctx, side, self.variant)?;
         for (partitions, _) in ROWS.into_iter().filter(|(_, rate)| *rate == RATE) {
-            brokers.create_topic(&topic(partitions), ctx.scaled(partitions as u64, 8) as i32)?;
+            broker.create_topic(&topic(partitions), ctx.scaled(partitions as u64, 8) as i32)?;
         }
         // Tarn has no JIT, but warms up the client if Kafka has not.
         let millis = match side {
             Side::Tarn if !self.sides.is_empty() => (1_000, 1_000),
             _ => (16_000, 7_000),
         };
-        warm_up(ctx, &brokers, &mut self.client, millis)?;
-        self.sides.insert(side, brokers.pids.clone(), brokers);
+        warm_up(ctx, self.variant, &broker, &mut self.client, millis)?;
+        self.sides.insert(side, vec![broker.pid], broker);
         Ok(())
     }
 
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
         let (variant, client) = (self.variant, &mut self.client);
-        self.sides.round(ctx, side, |brokers| {
+        self.sides.round(ctx, side, |broker| {
             ctx.warm_cache(ctx.scaled(ROUND_BYTES, 0))?;
             let goal = variant.goals()[0];
             let mut samples = Vec::new();
@@ -140,8 +133,8 @@ impl Rounds for Keyed {
                 }
                 ctx.progress(case);
                 let profile = format!("{}-{}-{}", variant.name(), row.0, row.1);
-                let pid = (side == Side::Tarn).then_some(brokers.pids[0]);
-                let figures = ctx.profiled(pid, &profile, || run_row(ctx, brokers, client, row));
+                let pid = (side == Side::Tarn).then_some(broker.pid);
+                let figures = ctx.profiled(pid, &profile, || run_row(ctx, broker, client, row));
                 for (name, value) in figures? {
                     samples.push(Sample::new(goal, case, name, value));
                     if name == measure::SYNCS_PER_S && row.1 == RATE && has_first_row {
@@ -156,11 +149,10 @@ impl Rounds for Keyed {
 }
 
 /// Whether `variant` measures this one of [`ROWS`].
-fn runs(variant: Variant, (partitions, rate): (i32, u64)) -> bool {
+fn runs(variant: Variant, (partitions, _): (i32, u64)) -> bool {
     match variant {
         Variant::Plain | Variant::SlowSync => true,
-        Variant::Tls => partitions == 100,
-        Variant::Replicated => partitions == 100 && rate == RATE,
+        Variant::BothSync => partitions == 100,
     }
 }
 
@@ -169,27 +161,28 @@ fn topic(partitions: i32) -> String {
 }
 
 /// Replaces the client's producer with one for the topic of so many partitions.
-fn open(client: &mut JavaClient, brokers: &Brokers, partitions: i32, configs: &str) -> Result<()> {
-    let (file, topic) = (&brokers.client_config, topic(partitions));
+fn open(client: &mut JavaClient, broker: &Broker, partitions: i32, configs: &str) -> Result<()> {
+    let (file, topic) = (&broker.client_config, topic(partitions));
     let [] = client.run(&format!("open {file} {topic} {configs}"))?;
     Ok(())
 }
 
 fn warm_up(
     ctx: &Ctx,
-    brokers: &Brokers,
+    variant: Variant,
+    broker: &Broker,
     client: &mut JavaClient,
     (small_requests_ms, row_ms): (u64, u64),
 ) -> Result<()> {
     ctx.progress("warm-up");
-    open(client, brokers, ROWS[0].0, SMALL_REQUESTS)?;
+    open(client, broker, ROWS[0].0, SMALL_REQUESTS)?;
     // Short runs, because each ends only when the producer's buffer is empty.
     let started = Instant::now();
     while started.elapsed().as_millis() < ctx.scaled(small_requests_ms, 200).into() {
         send(ctx, client, 4 * RATE, 200)?;
     }
-    for (partitions, rate) in ROWS.into_iter().rev() {
-        open(client, brokers, partitions, "")?;
+    for (partitions, rate) in ROWS.into_iter().rev().filter(|it| runs(variant, *it)) {
+        open(client, broker, partitions, "")?;
         send(ctx, client, rate, row_ms)?;
     }
     Ok(())
@@ -203,32 +196,32 @@ fn send(ctx: &Ctx, client: &mut JavaClient, rate: u64, millis: u64) -> Result<[f
 /// Returns each measure with its value.
 fn run_row(
     ctx: &Ctx,
-    brokers: &Brokers,
+    broker: &Broker,
     client: &mut JavaClient,
     (partitions, rate): (i32, u64),
 ) -> Result<Vec<(&'static str, f64)>> {
-    open(client, brokers, partitions, "")?;
+    open(client, broker, partitions, "")?;
     send(ctx, client, rate, SETTLE_MS)?;
     let millis = if rate == RATE {
         PACED_MS
     } else {
         UNTHROTTLED_MS
     };
-    let (written_before, syncs_before) = (disk::written_bytes()?, brokers.syncs()?);
-    let (jit_before, meter) = (jit_cpu_s(&brokers.pids), Meter::start(&brokers.pids));
+    let pids = [broker.pid];
+    let (written_before, syncs_before) = (disk::written_bytes()?, broker.syncs()?);
+    let (jit_before, meter) = (jit_cpu_s(&pids), Meter::start(&pids));
     let [bytes, seconds, p99] = send(ctx, client, rate, millis)?;
-    let (cpu_s, jit_s) = (meter.read().0, jit_cpu_s(&brokers.pids) - jit_before);
-    let syncs = brokers.syncs()?.zip(syncs_before);
+    let (cpu_s, jit_s) = (meter.read().0, jit_cpu_s(&pids) - jit_before);
+    let syncs = broker.syncs()?.zip(syncs_before);
     let written = (disk::written_bytes()? - written_before) as f64;
-    let nodes = brokers.pids.len() as f64;
     let mut figures = vec![
         (measure::PROCESSOR_S_PER_GB, cpu_s * 1e9 / bytes),
         (measure::P99_MS, p99),
         (measure::MB_PER_S, bytes / 1e6 / seconds),
-        (measure::DISK_BYTES_PER_BYTE, written / nodes / bytes),
+        (measure::DISK_BYTES_PER_BYTE, written / bytes),
     ];
     figures.push(match syncs {
-        Some((after, before)) => (measure::SYNCS_PER_S, (after - before) / nodes / seconds),
+        Some((after, before)) => (measure::SYNCS_PER_S, (after - before) / seconds),
         None => (measure::JIT_S_PER_GB, jit_s * 1e9 / bytes),
     });
     Ok(figures)

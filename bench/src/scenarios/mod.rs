@@ -16,7 +16,7 @@ pub mod coordination;
 pub mod keyed_produce;
 pub mod stock_clients;
 
-// Mirrors, alone or beside MirrorMaker 2 and an earlier release.
+// Mirrors, alone or beside MirrorMaker 2.
 pub mod append_cost;
 pub mod archive;
 pub mod archive_cost;
@@ -29,23 +29,22 @@ pub mod partitions;
 pub mod standby;
 pub mod traffic;
 pub mod untuned;
-pub mod wan;
 
 /// The scenarios of docs/performance.md, the most important first.
 pub const ALL: &[&dyn Scenario] = &[
-    &standby::Variant::Production,
-    &standby::Variant::Loopback,
+    &standby::Variant::OneReplica,
+    &standby::Variant::ThreeReplicas,
     &standby::Variant::Wan,
     &traffic::Traffic,
     &partitions::Partitions,
     &append_cost::AppendCost,
     &keyed_produce::Variant::Plain,
-    &keyed_produce::Variant::Replicated,
-    &keyed_produce::Variant::Tls,
+    &keyed_produce::Variant::BothSync,
     &keyed_produce::Variant::SlowSync,
     &applications::Applications,
     &stock_clients::StockClients,
-    &coordination::Coordination,
+    &coordination::Coordination::Defaults,
+    &coordination::Coordination::BothSync,
     &mirror_bystander::MirrorBystander,
     &mirror_copy::MirrorCopy,
     &mirror_failover::Failover,
@@ -54,5 +53,4 @@ pub const ALL: &[&dyn Scenario] = &[
     &archive_cost::ArchiveCost,
     &commands::Commands,
     &untuned::Untuned,
-    &wan::WanLink,
 ];

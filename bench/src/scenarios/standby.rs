@@ -1,4 +1,4 @@
-//! S1, S3 to S5 and H1: the cost of a standby that follows a stock producer with random keys.
+//! S1, H1 and H3: the cost of a standby that follows a stock producer with random keys.
 
 mod destination;
 mod rows;
@@ -6,18 +6,19 @@ mod source;
 
 use anyhow::Result;
 
-use self::destination::{Destination, Kind};
+use self::destination::Destination;
 use self::rows::Row;
 use self::source::{Source, SourceMeter};
+use super::cluster::NODES;
 use super::java_client::JavaClient;
 use crate::disk;
 use crate::goals::measure;
 use crate::mirroring::wire::Topic;
-use crate::process::Meter;
+use crate::process::{Meter, idle_seconds};
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
-/// Records per second.
-const RATE: u64 = 5_000;
+/// Records per second. Three Kafka brokers leave the machine some idle time at this rate.
+const RATE: u64 = 2_000;
 const VALUE_BYTES: f64 = 1_000.0;
 const WARM_UP_PARTITIONS: u64 = 100;
 const SETTLE_MS: u64 = 2_000;
@@ -29,7 +30,7 @@ const COST_MS: u64 = 20_000;
 /// One of those intervals, so that every round includes a checkpoint.
 const LAG_MS: u64 = 10_000;
 /// The warm-up runs at this rate, so that it also fills Tarn's journal files.
-const WARM_UP_RATE: u64 = 2 * RATE;
+const WARM_UP_RATE: u64 = 10_000;
 const JVM_WARM_UP_MS: u64 = 30_000;
 const TARN_WARM_UP_MS: u64 = 10_000;
 
@@ -37,43 +38,65 @@ macro_rules! about {
     ($variant:literal) => {
         concat!(
             $variant,
-            " One Java producer 4.3.1 with its defaults sends 5,000 values of 1,000 bytes per \
+            " One Java producer 4.3.1 with its defaults sends 2,000 values of 1,000 bytes per \
              second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
-             counts only the destination's writes. All systems run for all rounds, after a warm-up \
-             at twice the rate. Each row has a new topic. After 8 s, 20 s give the CPU of both \
-             sides and the disk bytes per replica. For 10 s more, a Java consumer of the \
-             destination measures the lag from the scheduled send time. Then 10 s without the \
-             destination give the source's own CPU. The source's CPU leaves out its JIT compiler \
-             threads. Tarn's copies are compared byte for byte, and MirrorMaker 2's by their \
-             record counts."
+             counts only the destination's writes. Tarn has the file that its setup command \
+             writes, and new nodes for each row. MirrorMaker 2 has its defaults and a checkpoint \
+             connector that syncs offsets, and runs for all rounds. Each warms up at 10,000 records \
+             per second. Each row has a new topic. After 8 s, 20 s give the CPU of both sides and \
+             the disk bytes per replica. For 10 s more, a Java consumer of the destination \
+             measures the lag from the scheduled send time. Then 10 s without the destination give \
+             the source's own CPU. The source's CPU leaves out its JIT compiler threads. Tarn's \
+             copies are compared byte for byte, and MirrorMaker 2's by their record counts."
         )
     };
 }
 
-/// The source, and its distance from the destination. Each variant is a scenario.
+macro_rules! about_loopback {
+    ($brokers:literal) => {
+        concat!(
+            $brokers,
+            about!(
+                " Loopback. Two more Java clients transform 20 records per second in transactions \
+                 with offsets, and another commits plainly; both sides copy their topics too."
+            )
+        )
+    };
+}
+
+/// The destination, and its distance from the source. Each variant is a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Variant {
-    /// On loopback, with groups and transactions, and with the file of `tarn mirror setup`.
-    Production,
-    /// The same network namespace.
-    Loopback,
-    /// An emulated link with round trips of 30 and 70 ms.
+    /// One broker on loopback. The source has groups and transactions.
+    OneReplica,
+    /// The same with three brokers.
+    ThreeReplicas,
+    /// One broker behind an emulated link with round trips of 30 and 70 ms.
     Wan,
+}
+
+impl Variant {
+    fn brokers(self) -> usize {
+        match self {
+            Self::OneReplica | Self::Wan => 1,
+            Self::ThreeReplicas => NODES,
+        }
+    }
 }
 
 impl Scenario for Variant {
     fn name(&self) -> &'static str {
         match self {
-            Self::Production => "production",
-            Self::Loopback => "standby",
+            Self::OneReplica => "standby",
+            Self::ThreeReplicas => "standby-rf3",
             Self::Wan => "standby-wan",
         }
     }
 
     fn goals(&self) -> &'static [&'static str] {
         match self {
-            Self::Production => &["H1"],
-            Self::Loopback => &["S1", "S3", "S4", "S5"],
+            Self::OneReplica => &["H1"],
+            Self::ThreeReplicas => &["H3"],
             Self::Wan => &["S1"],
         }
     }
@@ -86,28 +109,12 @@ impl Scenario for Variant {
         Some(Side::Mm2)
     }
 
-    fn peers(&self) -> Vec<Side> {
-        match self {
-            Self::Loopback => vec![Side::Mm2, Side::Previous],
-            Self::Production | Self::Wan => vec![Side::Mm2],
-        }
-    }
-
     fn about(&self) -> &'static str {
         match self {
-            Self::Production => about!(
-                "Loopback. Two more Java clients transform 20 records per second in transactions \
-                 with offsets, and another commits plainly; both sides copy their topics too. Tarn \
-                 has three replicas, min.insync.replicas=2 and the file that its own setup command \
-                 writes; two rows with 1,000 partitions add another linger. Unlike the other \
-                 systems, its nodes are new for each row, and are killed before the source is \
-                 measured alone. MirrorMaker 2 has its defaults, one broker and no checkpoint \
-                 connector."
-            ),
-            Self::Loopback => about!(
-                "Loopback, defaults on all sides. Three replicas and the previous release run only \
-                 with 1,000 partitions."
-            ),
+            Self::OneReplica => about_loopback!("One broker on each side."),
+            Self::ThreeReplicas => {
+                about_loopback!("Three brokers and replicas, and min.insync.replicas=2.")
+            }
             Self::Wan => about!(
                 "One node, 1,000 partitions and a round trip of 30 or 70 ms without loss. The \
                  operating system tunes the source's send buffers and MirrorMaker 2's receive \
@@ -132,10 +139,9 @@ impl Scenario for Variant {
             source,
             topics: 0,
         };
-        let destinations = Vec::new();
         Ok(Box::new(Standbys {
             variant: *self,
-            destinations,
+            mirror_maker: None,
             load,
         }))
     }
@@ -143,58 +149,40 @@ impl Scenario for Variant {
 
 struct Standbys {
     variant: Variant,
-    destinations: Vec<(Side, Kind, Destination)>,
+    mirror_maker: Option<Destination>,
     load: Load,
 }
 
 impl Rounds for Standbys {
+    /// The first destination also warms up the source and the clients.
     fn prepare(&mut self, ctx: &Ctx, side: Side) -> Result<()> {
-        for &kind in Kind::of(self.variant, side) {
-            let mut destination = Destination::start(ctx, kind, &self.load.source)?;
-            // The first destination also warms up the source and the clients.
-            let is_cold = side == Side::Mm2 || self.destinations.is_empty();
-            let millis = if is_cold {
-                JVM_WARM_UP_MS
-            } else {
-                TARN_WARM_UP_MS
-            };
-            self.load.warm_up(ctx, &mut destination, millis)?;
-            self.destinations.push((side, kind, destination));
+        let brokers = self.variant.brokers();
+        if side == Side::Mm2 {
+            let destination = Destination::mirror_maker(ctx, brokers, &self.load.source)?;
+            self.load
+                .warm_up(ctx, self.mirror_maker.insert(destination))
+        } else if self.mirror_maker.is_none() {
+            self.load.warm_up(ctx, &mut Destination::tarn(brokers))
+        } else {
+            Ok(())
         }
-        Ok(())
     }
 
     fn round(&mut self, ctx: &Ctx, side: Side) -> Result<Vec<Sample>> {
-        let mut samples = Vec::new();
+        let (goal, mut samples) = (self.variant.goals()[0], Vec::new());
         let rows = Row::of(self.variant).into_iter();
         for row in rows.filter(|row| ctx.runs_row(row.name)) {
-            let case = row.case;
+            let destination = match (side, &mut self.mirror_maker) {
+                (Side::Mm2, _) if row.linger_ms.is_some() => continue,
+                (Side::Mm2, Some(mirror_maker)) => mirror_maker,
+                _ => &mut Destination::tarn(self.variant.brokers()),
+            };
+            ctx.progress(row.case);
             self.load.source.set_round_trip(row.round_trip);
-            let mut one_node_cpu = None;
-            for (of, kind, destination) in &mut self.destinations {
-                if *of != side || !row.is_for(*kind, side) {
-                    continue;
-                }
-                if *kind == Kind::SetUp {
-                    *destination = Destination::start(ctx, *kind, &self.load.source)?;
-                }
-                ctx.progress(format!("{kind:?}, {case}"));
-                let profile = format!("standby-{kind:?}-{}", row.name.replace(' ', "-"));
-                let (cpu, mut figures) = self.load.row(ctx, destination, row, &profile)?;
-                match kind {
-                    Kind::OneNode => one_node_cpu = Some(cpu),
-                    _ => figures.extend(one_node_cpu.map(|it| (measure::TIMES_ONE_NODE, cpu / it))),
-                }
-                let wanted = self.variant.goals();
-                for goal in kind
-                    .goals(self.variant, side)
-                    .iter()
-                    .filter(|it| wanted.contains(it))
-                {
-                    let sample = |&(name, value): &(_, _)| Sample::new(goal, case, name, value);
-                    samples.extend(figures.iter().map(sample));
-                }
-            }
+            let profile = format!("{}-{}", self.variant.name(), row.name.replace(' ', "-"));
+            let figures = self.load.row(ctx, destination, row, &profile)?;
+            let sample = |(name, value)| Sample::new(goal, row.case, name, value);
+            samples.extend(figures.into_iter().map(sample));
         }
         Ok(samples)
     }
@@ -227,40 +215,42 @@ impl Load {
         Ok(bytes)
     }
 
-    fn warm_up(&mut self, ctx: &Ctx, to: &mut Destination, millis: u64) -> Result<()> {
+    fn warm_up(&mut self, ctx: &Ctx, to: &mut Destination) -> Result<()> {
         let topic = self.open_topic(ctx, WARM_UP_PARTITIONS)?;
         to.follow(ctx, &self.source, &topic, None)?;
-        self.send(ctx, WARM_UP_RATE, millis)?;
+        self.send(ctx, WARM_UP_RATE, JVM_WARM_UP_MS)?;
         self.lag(ctx, to, &topic)?;
         to.detach(&self.source, &topic)?;
         to.delete(&self.source, &topic)
     }
 
-    /// Returns the destination's CPU in s/GB, and all measures with their values.
+    /// Returns each measure with its value.
     fn row(
         &mut self,
         ctx: &Ctx,
         to: &mut Destination,
         row: Row,
         profile: &str,
-    ) -> Result<(f64, Vec<(&'static str, f64)>)> {
+    ) -> Result<Vec<(&'static str, f64)>> {
         let topic = self.open_topic(ctx, row.partitions)?;
-        let pids = to.pids();
+        let (pids, replicas) = (to.pids(), to.ports().len() as u64);
         to.follow(ctx, &self.source, &topic, row.linger_ms)?;
-        if matches!(to, Destination::SetUp(_)) {
+        if matches!(to, Destination::Tarn(_)) {
             self.send(ctx, WARM_UP_RATE, TARN_WARM_UP_MS)?;
         }
-        ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + to.replicas()), 0))?;
+        ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + replicas), 0))?;
         self.send(ctx, RATE, FOLLOW_MS)?;
         let written_before = disk::written_bytes()?;
-        let meter = Meter::start(&pids);
+        let (meter, idle_before) = (Meter::start(&pids), idle_seconds()?);
         let source_meter = SourceMeter::start(&self.source);
         let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, RATE, COST_MS))?;
-        let cpu = meter.read().0 * 1e9 / bytes;
+        let (cpu_s, wall_s) = meter.read();
+        let idle_percent = 100.0 * (idle_seconds()? - idle_before) / wall_s;
         let source_cpu = source_meter.seconds() * 1e9 / bytes;
-        let written = (disk::written_bytes()? - written_before) as f64 / to.replicas() as f64;
+        let written = (disk::written_bytes()? - written_before) as f64 / replicas as f64;
         let mut figures = vec![
-            (measure::PROCESSOR_S_PER_GB, cpu),
+            (measure::PROCESSOR_S_PER_GB, cpu_s * 1e9 / bytes),
+            (measure::IDLE_PERCENT, idle_percent),
             (measure::DISK_BYTES_PER_BYTE, written / bytes),
         ];
         figures.extend(self.lag(ctx, to, &topic)?);
@@ -272,13 +262,13 @@ impl Load {
         figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
         figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
         to.delete(&self.source, &topic)?;
-        Ok((cpu, figures))
+        Ok(figures)
     }
 
     fn lag(
         &mut self,
         ctx: &Ctx,
-        to: &mut Destination,
+        to: &Destination,
         topic: &Topic,
     ) -> Result<Vec<(&'static str, f64)>> {
         let bootstrap = to.bootstrap();

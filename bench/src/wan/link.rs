@@ -38,9 +38,9 @@ impl Shape {
         ..Shape::CLEAR
     };
 
-    /// The link of goal X8: 100 ms round trip, 50 MB/s, 0.1 % loss, a queue of one bandwidth-delay
+    /// A lossy link: 100 ms round trip, 50 MB/s, 0.1 % loss, a queue of one bandwidth-delay
     /// product.
-    pub const X8: Shape = Shape {
+    pub const LOSSY: Shape = Shape {
         one_way: Duration::from_millis(50),
         rate: Some(50_000_000),
         queue: Duration::from_millis(100),
@@ -134,7 +134,7 @@ mod tests {
         let (mut link, now) = (Direction::new(1), Instant::now());
         let shape = Shape {
             loss: 0.0,
-            ..Shape::X8
+            ..Shape::LOSSY
         };
         assert_eq!(link.take(&shape, now, &[0; 1_000]), Fate::Queued);
         let at = link.next_at().expect("it waits");
@@ -148,7 +148,7 @@ mod tests {
         let (mut link, now) = (Direction::new(1), Instant::now());
         let shape = Shape {
             loss: 0.0,
-            ..Shape::X8
+            ..Shape::LOSSY
         };
         let taken = (0..10_000)
             .filter(|_| link.take(&shape, now, &[0; 1_000]) == Fate::Queued)
@@ -161,7 +161,7 @@ mod tests {
         let (mut link, start) = (Direction::new(1), Instant::now());
         let shape = Shape {
             loss: 0.0,
-            ..Shape::X8
+            ..Shape::LOSSY
         };
         let sent: usize = (0..100_000)
             .filter(|i| {
@@ -179,7 +179,7 @@ mod tests {
             let (mut link, now) = (Direction::new(seed), Instant::now());
             let shape = Shape {
                 rate: None,
-                ..Shape::X8
+                ..Shape::LOSSY
             };
             (0..100_000)
                 .filter(|_| link.take(&shape, now, &[0; 40]) == Fate::Lost)

@@ -4,116 +4,58 @@ use std::slice;
 
 use anyhow::Result;
 use tarn_tests::cluster::TarnCluster;
+use tarn_tests::kafka::Kafka;
 use tarn_tests::raw::RawClient;
 use tarn_tests::{segments, wait};
 
-use super::Variant;
 use super::source::{DELETE_AT_ONCE, Source};
 use crate::mirroring::commands;
 use crate::mirroring::wire::{self, Topic};
 use crate::mm2::{Mm2, Tuning};
-use crate::scenario::{Ctx, DEFAULTS_THAT_TESTS_CHANGE, Side};
-use crate::scenarios::cluster::{NODES, SETTLE_LIMIT, pids};
+use crate::scenario::{Ctx, DEFAULTS_THAT_TESTS_CHANGE};
+use crate::scenarios::cluster::{SETTLE_LIMIT, SINGLE_NODE, pids};
 
-const MIRROR: &str = "standby";
-/// The defaults of a single node, which the test harness changes for clusters.
-const SINGLE_NODE: [(&str, &str); 3] = [
-    ("default.replication.factor", "1"),
-    ("min.insync.replicas", "1"),
-    ("offsets.topic.replication.factor", "1"),
-];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    OneNode,
-    ThreeReplicas,
-    /// Three replicas with the file of `tarn mirror setup`.
-    SetUp,
-    MirrorMaker,
-}
-
-impl Kind {
-    pub(super) fn of(variant: Variant, side: Side) -> &'static [Self] {
-        match (side, variant) {
-            (Side::Mm2 | Side::Kafka, _) => &[Self::MirrorMaker],
-            (_, Variant::Production) => &[Self::SetUp],
-            (_, Variant::Loopback) => &[Self::OneNode, Self::ThreeReplicas],
-            (_, Variant::Wan) => &[Self::OneNode],
-        }
-    }
-
-    /// The goals that compare its figures. Each goal has at most one other side.
-    pub(super) fn goals(self, variant: Variant, side: Side) -> &'static [&'static str] {
-        match (self, side) {
-            (Self::OneNode, Side::Previous) => &["S4"],
-            (Self::OneNode, _) => &["S1", "S4"],
-            (Self::ThreeReplicas, Side::Previous) => &["S5"],
-            (Self::ThreeReplicas, _) => &["S3", "S5"],
-            (Self::SetUp, _) => &["H1"],
-            (Self::MirrorMaker, _) if variant == Variant::Production => &["H1"],
-            (Self::MirrorMaker, _) => &["S1"],
-        }
-    }
-}
-
+/// Each has a replica on every broker.
 pub(super) enum Destination {
-    /// With a replica on every node.
+    /// For one topic only, because its mirror reads the source as long as a node runs.
     Tarn(TarnCluster),
-    /// The same for one topic only. Its mirror would read the source as long as a node runs.
-    SetUp(TarnCluster),
     MirrorMaker(Box<Mm2>),
 }
 
 impl Destination {
-    pub(super) fn start(ctx: &Ctx, kind: Kind, source: &Source) -> Result<Self> {
-        let tarn = |nodes, settings: &[(&str, &str)]| {
-            let settings = [DEFAULTS_THAT_TESTS_CHANGE, settings].concat();
-            let mut cluster = TarnCluster::start_of(nodes, &settings);
-            cluster
-                .node(1)
-                .create_mirror(MIRROR, &source.bootstrap(), &[]);
-            Self::Tarn(cluster)
-        };
-        Ok(match kind {
-            Kind::OneNode => tarn(1, &SINGLE_NODE),
-            Kind::ThreeReplicas => tarn(NODES, &[]),
-            Kind::SetUp => Self::SetUp(TarnCluster::start(DEFAULTS_THAT_TESTS_CHANGE)),
-            Kind::MirrorMaker => {
-                let tuning = source
-                    .namespace()
-                    .map_or(Tuning::Default, |_| Tuning::Distant);
-                let kafka = ctx.kafka(&[DELETE_AT_ONCE]);
-                let mm2 = Mm2::start_before(ctx, &source.bootstrap(), kafka, tuning)?;
-                Self::MirrorMaker(Box::new(mm2))
-            }
-        })
+    pub(super) fn tarn(nodes: usize) -> Self {
+        let own = if nodes == 1 { &SINGLE_NODE[..] } else { &[] };
+        let settings = [DEFAULTS_THAT_TESTS_CHANGE, own].concat();
+        Self::Tarn(TarnCluster::start_of(nodes, &settings))
     }
 
-    pub(super) fn replicas(&self) -> u64 {
-        match self {
-            Self::Tarn(cluster) | Self::SetUp(cluster) => cluster.ids().count() as u64,
-            Self::MirrorMaker(_) => 1,
-        }
+    pub(super) fn mirror_maker(ctx: &Ctx, brokers: usize, source: &Source) -> Result<Self> {
+        let tuning = source
+            .namespace()
+            .map_or(Tuning::Default, |_| Tuning::Distant);
+        let in_sync = brokers.min(2).to_string();
+        let settings = [DELETE_AT_ONCE, ("min.insync.replicas", &in_sync)];
+        let brokers = Kafka::start_measured_cluster(brokers, &settings);
+        let mm2 = Mm2::start_before(ctx, &source.bootstrap(), brokers, tuning)?;
+        Ok(Self::MirrorMaker(Box::new(mm2)))
     }
 
     pub(super) fn pids(&mut self) -> Vec<u32> {
         match self {
-            Self::Tarn(cluster) | Self::SetUp(cluster) => pids(cluster),
-            Self::MirrorMaker(mm2) => mm2.pids().to_vec(),
+            Self::Tarn(cluster) => pids(cluster),
+            Self::MirrorMaker(mm2) => mm2.pids(),
         }
     }
 
     /// The client ports of its brokers.
-    fn ports(&mut self) -> Vec<u16> {
+    pub(super) fn ports(&self) -> Vec<u16> {
         match self {
-            Self::Tarn(cluster) | Self::SetUp(cluster) => {
-                cluster.ids().map(|id| cluster.node(id).port()).collect()
-            }
-            Self::MirrorMaker(mm2) => vec![mm2.kafka().port()],
+            Self::Tarn(cluster) => cluster.ids().map(|id| cluster.placement(id).port).collect(),
+            Self::MirrorMaker(mm2) => mm2.brokers().iter().map(Kafka::port).collect(),
         }
     }
 
-    pub(super) fn bootstrap(&mut self) -> String {
+    pub(super) fn bootstrap(&self) -> String {
         format!("127.0.0.1:{}", self.ports()[0])
     }
 
@@ -127,10 +69,6 @@ impl Destination {
     ) -> Result<()> {
         match self {
             Self::Tarn(cluster) => {
-                cluster.node(1).add_topics(MIRROR, &topic.name);
-                cluster.await_in_sync(&topic.name);
-            }
-            Self::SetUp(cluster) => {
                 let bootstrap = cluster.bootstrap();
                 let linger = linger_ms.map(|millis| format!("mirror.fetch.linger.ms={millis}"));
                 let linger = linger.unwrap_or_default();
@@ -147,7 +85,7 @@ impl Destination {
         self.await_caught_up(source, topic)
     }
 
-    pub(super) fn await_caught_up(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+    pub(super) fn await_caught_up(&self, source: &Source, topic: &Topic) -> Result<()> {
         let records = |mut client: RawClient| -> Result<i64> {
             Ok(wire::log_ends(&mut client, slice::from_ref(topic))?
                 .iter()
@@ -168,14 +106,8 @@ impl Destination {
     /// Checks the copy and stops copying.
     pub(super) fn detach(&mut self, source: &Source, topic: &Topic) -> Result<()> {
         self.await_caught_up(source, topic)?;
-        let name = topic.name.as_str();
         match self {
             Self::Tarn(cluster) => {
-                compare(cluster, source, topic);
-                cluster.mirrors_ok(&["--remove", "--mirror", MIRROR, "--topic", name, "--wait"]);
-                cluster.check_healthy();
-            }
-            Self::SetUp(cluster) => {
                 compare(cluster, source, topic);
                 cluster.check_healthy();
                 cluster.ids().for_each(|id| cluster.node(id).kill());
@@ -186,11 +118,10 @@ impl Destination {
     }
 
     /// Deletes the topic on both sides.
-    pub(super) fn delete(&mut self, source: &Source, topic: &Topic) -> Result<()> {
+    pub(super) fn delete(&self, source: &Source, topic: &Topic) -> Result<()> {
         let name = topic.name.as_str();
-        let is_running = !matches!(self, Self::SetUp(_));
-        if let Some(port) = self.ports().first().filter(|_| is_running) {
-            wire::delete_topic(&mut RawClient::connect(*port)?, name)?;
+        if let Self::MirrorMaker(mm2) = self {
+            wire::delete_topic(&mut RawClient::connect(mm2.brokers()[0].port())?, name)?;
         }
         wire::delete_topic(&mut source.connect()?, name)
     }

@@ -1,11 +1,10 @@
-//! The rows of the standby scenarios, and the destinations that run each.
+//! The rows of the standby scenarios.
 
 use std::time::Duration;
 
 use super::Variant;
-use super::destination::Kind;
+
 use crate::goals::{FAR_STANDBY_CASE, STANDBY_CASES};
-use crate::scenario::Side;
 
 #[derive(Clone, Copy)]
 pub(super) struct Row {
@@ -36,10 +35,10 @@ const SMALL: Row = Row {
 
 impl Row {
     pub(super) fn of(variant: Variant) -> Vec<Self> {
-        let lingering = |case, millis| Self {
-            name: case,
-            case,
-            linger_ms: Some(millis),
+        let lingering = Self {
+            name: "linger 250",
+            case: "linger 250",
+            linger_ms: Some(250),
             ..LARGE
         };
         let distant = |name, case, millis| Self {
@@ -49,25 +48,27 @@ impl Row {
             ..LARGE
         };
         match variant {
-            Variant::Production => vec![
-                SMALL,
-                LARGE,
-                lingering("linger 0", 0),
-                lingering("linger 250", 250),
-            ],
-            Variant::Loopback => vec![SMALL, LARGE],
+            _ if std::env::var("LINGERS").is_ok() => std::env::var("LINGERS")
+                .unwrap()
+                .split(',')
+                .map(|it| {
+                    let (p, l) = it.split_once(':').unwrap();
+                    let name: &'static str = String::leak(it.to_owned());
+                    Self {
+                        name,
+                        case: name,
+                        partitions: p.parse().unwrap(),
+                        linger_ms: l.parse().ok(),
+                        round_trip: None,
+                    }
+                })
+                .collect(), // TUNING
+            Variant::OneReplica => vec![SMALL, LARGE, lingering],
+            Variant::ThreeReplicas => vec![SMALL, LARGE],
             Variant::Wan => vec![
                 distant("30 ms", LARGE.case, 30),
                 distant("70 ms", FAR_STANDBY_CASE, 70),
             ],
         }
-    }
-
-    pub(super) fn is_for(self, kind: Kind, side: Side) -> bool {
-        if self.linger_ms.is_some() {
-            return kind == Kind::SetUp;
-        }
-        let runs_small = side != Side::Previous && kind != Kind::ThreeReplicas;
-        runs_small || self.case != SMALL.case
     }
 }

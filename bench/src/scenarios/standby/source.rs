@@ -1,5 +1,5 @@
-//! The source of the standby scenarios: one Kafka broker that keeps its log in memory. In
-//! production it also has applications with groups and transactions.
+//! The source of the standby scenarios: one Kafka broker that keeps its log in memory. On
+//! loopback it also has applications with groups and transactions.
 
 use std::fs;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ impl Source {
         let data = memory.path().join("data").display().to_string();
         let mut settings = vec![("log.dirs", data.as_str()), DELETE_AT_ONCE];
         let (kafka, wan) = match variant {
-            Variant::Production | Variant::Loopback => (ctx.kafka(&settings), None),
+            Variant::OneReplica | Variant::ThreeReplicas => (ctx.kafka(&settings), None),
             Variant::Wan => {
                 let wan = Wan::open(0)?;
                 settings.push(("socket.send.buffer.bytes", "-1"));
@@ -58,7 +58,7 @@ impl Source {
         };
         let config = format!("bootstrap.servers={}\n", source.bootstrap());
         fs::write(source.client_config(), config)?;
-        if variant == Variant::Production {
+        if variant != Variant::Wan {
             source.start_applications()?;
         }
         Ok(source)
@@ -132,7 +132,7 @@ impl Source {
         ensure!(response.topics[0].error_code == 0, "{response:?}");
         wire::await_leaders(&mut client, std::slice::from_ref(topic))?;
         if self.applications.is_some() {
-            // The file of `setup` copies this config. Kafka caps it at the number of replicas.
+            // A mirror copies this config. Kafka caps it at the number of replicas.
             wire::set_config(self.kafka.port(), &topic.name, "min.insync.replicas", "2")?;
         }
         Ok(())

@@ -13,12 +13,12 @@ use tarn_tests::tarn::Tarn;
 use super::source::{Listener, Source};
 use super::{CONTROL_CASE, GOAL, MIRROR, PARTITIONS};
 use crate::goals::measure::{MAX_MS, MB_PER_S, P50_MS, PERCENT_OF_LINK};
+use crate::log_files::ensure_prefix;
 use crate::mirroring::fill::VALUE_BYTES;
 use crate::mirroring::observe::{Lags, Schedule, Writer};
 use crate::mirroring::wire::{self, Topic};
 use crate::scenario::{Ctx, Sample};
 use crate::scenarios::consistent_failover::{await_copied, command};
-use crate::scenarios::wan::{LINK_BYTES_PER_S, ensure_prefix};
 use crate::wan::{ETHERNET_MTU, Shape};
 
 const BACKLOG: &str = "backlog";
@@ -94,9 +94,10 @@ pub(super) fn backlog(
 pub(super) fn with_loss(ctx: &Ctx, source: &mut Source) -> Result<Vec<Sample>> {
     let topic = source.filled(BACKLOG, 8, backlog_bytes(ctx) / 2)?;
     source.wan.set_mtu(ETHERNET_MTU)?;
-    source.wan.set_shape(Shape::X8);
+    source.wan.set_shape(Shape::LOSSY);
     let rates = mirror(ctx, source, &topic, Listener::Plain)?;
-    let shares = rates.map(|rate| 100.0 * rate / LINK_BYTES_PER_S);
+    let link = Shape::LOSSY.rate.context("the link has no rate")? as f64;
+    let shares = rates.map(|rate| 100.0 * rate / link);
     Ok(samples("with loss", PERCENT_OF_LINK, shares))
 }
 

@@ -1,4 +1,4 @@
-//! Starts the brokers of a keyed-produce variant and reads Tarn's count of syncs.
+//! Starts the broker of a keyed-produce variant and reads Tarn's count of syncs.
 
 use std::fs;
 use std::path::Path;
@@ -6,125 +6,112 @@ use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use tarn_tests::cluster::TarnCluster;
+use tarn_tests::http;
+use tarn_tests::kafka::Kafka;
 use tarn_tests::ports::{free_port, placements};
 use tarn_tests::process::Scratch;
-use tarn_tests::settings::{Settings, with_settings};
+use tarn_tests::settings::Settings;
 use tarn_tests::tarn::run_under;
-use tarn_tests::{http, pki};
 
-use super::tls::Tls;
 use crate::mirroring::wire::{self, Topic};
 use crate::scenario::{Ctx, Side};
-use crate::scenarios::cluster::{NODES, Nodes};
+use crate::scenarios::broker::SYNCS_EVERY_APPEND;
+use crate::scenarios::cluster::SINGLE_NODE;
 
 const SYNCS_METRIC: &str = "tarn_log_sync_duration_seconds_count";
 const SLOW_SYNC_SOURCE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/src/scenarios/keyed_produce/slow_sync.c"
 );
-/// The defaults of both brokers, which the test harness changes for clusters.
-const SINGLE_NODE: [(&str, &str); 2] = [
-    ("default.replication.factor", "1"),
-    ("min.insync.replicas", "1"),
-];
 
 /// The brokers that the load runs against. Each variant is a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Variant {
-    /// One node, plaintext.
+    /// Both have their defaults.
     Plain,
-    /// Three nodes, replication factor 3.
-    Replicated,
-    /// One node, TLS.
-    Tls,
-    /// One node, with 2 ms added to each sync.
+    /// Kafka syncs before it acknowledges too.
+    BothSync,
+    /// 2 ms are added to each sync.
     SlowSync,
 }
 
-impl Variant {
-    fn nodes(self) -> usize {
-        if self == Self::Replicated { NODES } else { 1 }
-    }
+enum System {
+    /// With the port of its metrics.
+    Tarn(TarnCluster, u16),
+    Kafka(Box<Kafka>),
 }
 
-pub(super) struct Brokers {
-    nodes: Nodes,
-    pub(super) pids: Vec<u32>,
+pub(super) struct Broker {
+    system: System,
+    pub(super) pid: u32,
     /// The path of the client's properties file.
     pub(super) client_config: String,
-    /// Empty for Kafka.
-    metrics_ports: Vec<u16>,
     _scratch: Scratch,
 }
 
-impl Brokers {
+impl Broker {
     pub(super) fn start(ctx: &Ctx, side: Side, variant: Variant) -> Result<Self> {
         let scratch = ctx.scratch("keyed-produce");
-        let count = variant.nodes();
-        let tls = (variant == Variant::Tls).then(Tls::new);
-        let listener = tls.as_ref().map(|tls| tls.listener.clone());
-        let mut settings: Settings = listener.unwrap_or_default();
-        if count == 1 {
-            settings = settings.with("", SINGLE_NODE);
-        }
+        let settings = Settings::default().with("", SINGLE_NODE);
         let library = (variant == Variant::SlowSync)
             .then(|| compile_slow_sync(scratch.path()))
             .transpose()?;
-
-        let mut metrics_ports = Vec::new();
-        let mut nodes = if side == Side::Tarn {
-            metrics_ports.extend((0..count).map(|_| free_port()));
-            Nodes::Tarn(TarnCluster::start_each(placements(count), |node, dir| {
+        let (pid, bootstrap, system) = if side == Side::Tarn {
+            let port = free_port();
+            let mut tarn = TarnCluster::start_each(placements(1), |_, dir| {
                 if let Some(library) = &library {
                     run_under(dir, &["env".into(), format!("LD_PRELOAD={library}")]);
                 }
-                let port = metrics_ports[node.id as usize - 1];
                 let listener = format!("http://127.0.0.1:{port}");
                 settings.clone().set("metrics.listener", listener)
-            }))
+            });
+            let pid = tarn.node(1).process().id();
+            (pid, tarn.bootstrap(), System::Tarn(tarn, port))
         } else {
-            let settings = settings.with("", library.iter().map(|path| ("LD_PRELOAD", path)));
-            Nodes::Kafka(Box::new(ctx.kafka(&settings.pairs())))
+            let settings = settings
+                .with("", library.iter().map(|path| ("LD_PRELOAD", path)))
+                .with(
+                    "",
+                    (variant == Variant::BothSync).then_some(SYNCS_EVERY_APPEND),
+                );
+            let kafka = Box::new(ctx.kafka(&settings.pairs()));
+            (
+                kafka.process().id(),
+                kafka.bootstrap(),
+                System::Kafka(kafka),
+            )
         };
-        let pids = nodes.pids();
         if let Some(library) = &library {
             // The dynamic loader only warns if it cannot preload a library.
-            let maps = fs::read_to_string(format!("/proc/{}/maps", pids[0]))?;
+            let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
             ensure!(maps.contains(library), "the broker did not load {library}");
         }
-
-        let plaintext = || pki::keys(&[("bootstrap.servers", &nodes.bootstrap())]);
-        let client = tls.as_ref().map_or_else(plaintext, |it| it.client.clone());
         let file = scratch.path().join("client.properties");
-        fs::write(&file, with_settings(String::new(), &pki::pairs(&client)))?;
+        fs::write(&file, format!("bootstrap.servers={bootstrap}\n"))?;
         Ok(Self {
-            nodes,
-            pids,
+            system,
+            pid,
             client_config: file.display().to_string(),
-            metrics_ports,
             _scratch: scratch,
         })
     }
 
-    /// Creates a topic with a replica on every broker.
-    pub(super) fn create_topic(&mut self, name: &str, partitions: i32) -> Result<()> {
-        if self.pids.len() == NODES {
-            self.nodes.create_topic(name, partitions)?;
-        } else {
-            wire::create_topics(self.nodes.ports()[0], &[Topic::new(name, partitions)], &[])?;
-        }
-        Ok(())
+    pub(super) fn create_topic(&self, name: &str, partitions: i32) -> Result<()> {
+        let port = match &self.system {
+            System::Tarn(tarn, _) => tarn.placement(1).port,
+            System::Kafka(kafka) => kafka.port(),
+        };
+        wire::create_topics(port, &[Topic::new(name, partitions)], &[])
     }
 
-    /// The syncs of all Tarn brokers since they started; `None` for Kafka.
+    /// The syncs of Tarn since it started; `None` for Kafka.
     pub(super) fn syncs(&self) -> Result<Option<f64>> {
-        let mut total = None;
-        for port in &self.metrics_ports {
-            let response = http::get(*port, "/metrics").map_err(|error| anyhow!(error))?;
-            let count = sum_of(&response.body, SYNCS_METRIC);
-            *total.get_or_insert(0.0) += count.with_context(|| format!("no {SYNCS_METRIC}"))?;
-        }
-        Ok(total)
+        let System::Tarn(_, port) = self.system else {
+            return Ok(None);
+        };
+        let response = http::get(port, "/metrics").map_err(|error| anyhow!(error))?;
+        let count = sum_of(&response.body, SYNCS_METRIC);
+        Ok(Some(count.with_context(|| format!("no {SYNCS_METRIC}"))?))
     }
 }
 
