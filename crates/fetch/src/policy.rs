@@ -31,8 +31,9 @@ pub struct FetchOptions {
     pub wait_ms_max: i32,
     /// The same while nothing comes.
     pub quiet_wait_ms_max: i32,
-    /// Shortest interval between fetches that bring records and leave no partition behind.
-    pub linger: Duration,
+    /// Shortest interval between fetches that bring records and leave no partition behind. With
+    /// `None`, it follows the number of partitions.
+    pub linger: Option<Duration>,
     /// Least bytes of a response before the wait ends.
     pub min_bytes: i32,
     /// Most bytes for each partition, unless few partitions lag.

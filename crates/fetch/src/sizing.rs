@@ -25,6 +25,12 @@ const QUIET_ROUNDS: u32 = 3;
 /// How much longer it may wait then.
 const QUIET_FACTOR: i32 = 2;
 
+/// A linger that is not set. A source visits every partition of a session for each Fetch, so few
+/// partitions can be fetched as often as the Java producer sends.
+const LINGER_PER_PARTITION: Duration = Duration::from_micros(60);
+const LINGER_MIN: Duration = Duration::from_millis(5);
+const LINGER_MAX: Duration = Duration::from_millis(25);
+
 /// After a small response of a fetch session with many partitions, the interval between fetches is
 /// this many times as long as the source took for the response. A source visits every partition of
 /// a session to answer one Fetch, some 10 µs each, and several times when it has to wait for the
@@ -133,11 +139,13 @@ impl Sizing {
         let Some(last) = self.last else {
             return Duration::ZERO;
         };
+        let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
         let mut pause = Duration::ZERO;
         if last.bytes > 0 && !Self::is_full(last) {
-            pause = options.linger.saturating_sub(last.waited + last.receiving);
+            let unset = (LINGER_PER_PARTITION * partitions).clamp(LINGER_MIN, LINGER_MAX);
+            let linger = options.linger.unwrap_or(unset);
+            pause = linger.saturating_sub(last.waited + last.receiving);
         }
-        let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
         if last.bytes <= REST_BYTES_MAX && partitions >= REST_PARTITIONS_MIN {
             let interval_max = REST_PER_PARTITION.saturating_mul(partitions);
             let interval = last.waited.saturating_mul(REST_FACTOR).min(interval_max);
@@ -293,7 +301,7 @@ mod tests {
     #[test]
     fn a_fetch_lingers_after_records_unless_they_filled_the_response() {
         let options = FetchOptions {
-            linger: Duration::from_millis(25),
+            linger: Some(Duration::from_millis(25)),
             ..options(0)
         };
         for (waited_ms, bytes, partitions, pause_ms) in [
@@ -320,13 +328,26 @@ mod tests {
         assert_eq!(sizing.pause(&options, 1).as_millis(), 5, "receiving counts");
     }
 
+    #[test]
+    fn a_linger_that_is_not_set_follows_the_number_of_partitions() {
+        let options = FetchOptions {
+            linger: None,
+            ..options(0)
+        };
+        let mut sizing = Sizing::new(None);
+        sizing.answered(answer(0, 0, 500));
+        for (partitions, pause_ms) in [(1, 5), (100, 6), (300, 18), (1_000, 25), (100_000, 25)] {
+            assert_eq!(sizing.pause(&options, partitions).as_millis(), pause_ms);
+        }
+    }
+
     fn options(quiet_wait_ms_max: i32) -> FetchOptions {
         FetchOptions {
             replica_id: -1,
             replica_epoch: -1,
             wait_ms_max: 1_000,
             quiet_wait_ms_max,
-            linger: Duration::ZERO,
+            linger: Some(Duration::ZERO),
             min_bytes: 1,
             partition_bytes_max: 1,
             response_bytes_max: Some(1),

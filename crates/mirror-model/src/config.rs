@@ -515,7 +515,9 @@ impl MirrorConfig {
             },
             fetch: FetchSettings {
                 wait_ms_max: self.int32("mirror.fetch.wait.max.ms"),
-                linger_ms: self.int32("mirror.fetch.linger.ms"),
+                linger_ms: self
+                    .explicit_int32("mirror.fetch.linger.ms")
+                    .map(i32::unsigned_abs),
                 min_bytes: self.int32("mirror.fetch.min.bytes"),
                 partition_bytes_max: self.int32("mirror.fetch.max.bytes"),
                 response_bytes_max: self.explicit_int32("mirror.fetch.response.max.bytes"),

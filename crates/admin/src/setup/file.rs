@@ -161,7 +161,7 @@ fn load_on_the_source() -> [Choice; 3] {
         choice(
             "mirror.fetch.linger.ms",
             "250",
-            Err("a failover loses less with the default of 25"),
+            Err("a failover loses less with the default of at most 25"),
             "Fetch less often, which saves about a third of the mirror's CPU on both clusters.\n\
              Cost: a failover can lose this many more milliseconds of records, or twice as\n\
              many before Kafka 2.8.",

@@ -121,7 +121,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             .begin(self.sent.at, connection.fetch_bytes_to_come());
         let begun = self.response.begun;
         let waited = begun.saturating_duration_since(self.sent.at);
-        self.response.excused = waited + self.policy.options().linger;
+        self.response.excused = waited + self.policy.options().linger.unwrap_or_default();
         let mut bytes = 0;
         loop {
             match event {

@@ -159,7 +159,7 @@ impl FetchPolicy for Follower {
             replica_epoch: REPLICA_EPOCH,
             wait_ms_max: self.wait_ms,
             quiet_wait_ms_max: self.wait_ms * 2,
-            linger: *self.linger.lock(),
+            linger: Some(*self.linger.lock()),
             min_bytes: 1,
             partition_bytes_max: 1 << 20,
             response_bytes_max: None,

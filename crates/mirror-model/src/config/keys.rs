@@ -187,7 +187,8 @@ pub static KEYS: &[ConfigDef] = &[
          partitions are idle."),
     key("mirror.fetch.linger.ms", Int, Some("25"), Between(0, 1000),
         "Minimum interval between fetches that bring all that the source has. It adds up to this \
-         much lag, and saves CPU on both clusters. A catch-up does not pause."),
+         much lag, and saves CPU on both clusters. A catch-up does not pause. If not set, it \
+         grows with the partitions of a fetch, from 5 ms to the default."),
     key("mirror.fetch.backoff.ms", Long, Some("1000"), AtLeast(0),
         "Initial backoff of a fetcher after an error; it grows with repeated errors."),
     key("mirror.fetch.min.bytes", Int, Some("1"), AtLeast(0),

@@ -43,8 +43,8 @@ pub enum Isolation {
 pub struct FetchSettings {
     /// `mirror.fetch.wait.max.ms`.
     pub wait_ms_max: i32,
-    /// `mirror.fetch.linger.ms`.
-    pub linger_ms: i32,
+    /// `mirror.fetch.linger.ms`; `None` if not set, which lets it follow the partitions.
+    pub linger_ms: Option<u32>,
     /// `mirror.fetch.min.bytes`.
     pub min_bytes: i32,
     /// `mirror.fetch.max.bytes`: per partition.

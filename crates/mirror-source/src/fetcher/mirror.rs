@@ -168,7 +168,7 @@ impl MirrorPlane {
             self.source
                 .store(Arc::new(SourceClient::new(&settings, leaders)));
         }
-        let linger_ms = settings.fetch.linger_ms.unsigned_abs();
+        let linger_ms = settings.fetch.linger_ms.unwrap_or(0);
         self.settings.store(Arc::new(settings));
         for entry in self.assigned.lock().values() {
             if let Some(partition) = &entry.partition {
@@ -241,7 +241,7 @@ impl MirrorPlane {
         match self.replicas.partition_by_id(&key.topic_id, key.partition) {
             Ok(local) => {
                 self.source().remember(assignment, last_epoch(&local));
-                local.set_mirror_linger_ms(self.settings().fetch.linger_ms.unsigned_abs());
+                local.set_mirror_linger_ms(self.settings().fetch.linger_ms.unwrap_or(0));
                 let backoff = Duration::from_millis(
                     u64::try_from(self.settings().fetch.backoff_ms)
                         .unwrap_or(0)

@@ -77,7 +77,7 @@ fn settings() -> SourceSettings {
         },
         fetch: FetchSettings {
             wait_ms_max: 500,
-            linger_ms: 0,
+            linger_ms: Some(0),
             min_bytes: 1,
             partition_bytes_max: 1 << 20,
             response_bytes_max: None,

@@ -165,7 +165,7 @@ impl FetchPolicy for MirrorPolicy {
             replica_epoch: CONSUMER.into(),
             wait_ms_max: fetch.wait_ms_max,
             quiet_wait_ms_max: fetch.wait_ms_max.saturating_mul(2),
-            linger: Duration::from_millis(fetch.linger_ms.unsigned_abs().into()),
+            linger: fetch.linger_ms.map(|it| Duration::from_millis(it.into())),
             min_bytes: fetch.min_bytes,
             partition_bytes_max: fetch.partition_bytes_max,
             response_bytes_max: fetch.response_bytes_max,

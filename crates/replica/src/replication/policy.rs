@@ -196,7 +196,7 @@ impl FetchPolicy for FollowerPolicy {
             replica_epoch: self.broker_epoch.load(Ordering::Acquire),
             wait_ms_max: self.config.wait_ms_max,
             quiet_wait_ms_max: i32::try_from(quiet_max.as_millis()).unwrap_or(i32::MAX),
-            linger: Duration::ZERO,
+            linger: Some(Duration::ZERO),
             min_bytes: self.config.min_bytes,
             partition_bytes_max: self.config.partition_bytes_max,
             response_bytes_max: self.config.response_bytes_max,

@@ -107,7 +107,7 @@ impl FetchPolicy for Mirror {
             replica_epoch: -1,
             wait_ms_max: 500,
             quiet_wait_ms_max: 1_000,
-            linger: self.linger,
+            linger: Some(self.linger),
             min_bytes: 1,
             partition_bytes_max: 1 << 20,
             response_bytes_max: None,
