@@ -88,6 +88,30 @@ pub(crate) fn children_cpu_s() -> Result<f64> {
     Ok((usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6)
 }
 
+/// A [`Meter`] without JIT compilers. Each new kind of request keeps a compiler busy for minutes,
+/// which costs more than a mirror and ends in a long-running JVM.
+pub(crate) struct WarmMeter {
+    pids: Vec<u32>,
+    meter: Meter,
+    jit_before_s: f64,
+}
+
+impl WarmMeter {
+    pub(crate) fn start(pids: &[u32]) -> Self {
+        Self {
+            pids: pids.to_vec(),
+            meter: Meter::start(pids),
+            jit_before_s: jit_cpu_s(pids),
+        }
+    }
+
+    /// Processor seconds and wall seconds since the start.
+    pub(crate) fn read(&self) -> (f64, f64) {
+        let (cpu_s, wall_s) = self.meter.read();
+        (cpu_s - (jit_cpu_s(&self.pids) - self.jit_before_s), wall_s)
+    }
+}
+
 /// The time for which the cores of the machine have been idle, added up.
 ///
 /// # Errors

@@ -8,17 +8,17 @@ use anyhow::Result;
 
 use self::destination::Destination;
 use self::rows::Row;
-use self::source::{Source, SourceMeter};
+use self::source::Source;
 use super::cluster::NODES;
 use super::java_client::JavaClient;
 use crate::disk;
 use crate::goals::measure;
 use crate::mirroring::wire::Topic;
-use crate::process::{Meter, idle_seconds};
+use crate::process::{WarmMeter, idle_seconds};
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
 /// Records per second. Three Kafka brokers leave the machine some idle time at this rate.
-const RATE: u64 = 2_000;
+const RATE: u64 = 500;
 const VALUE_BYTES: f64 = 1_000.0;
 const WARM_UP_PARTITIONS: u64 = 100;
 const SETTLE_MS: u64 = 2_000;
@@ -31,14 +31,14 @@ const COST_MS: u64 = 20_000;
 const LAG_MS: u64 = 10_000;
 /// The warm-up runs at this rate, so that it also fills Tarn's journal files.
 const WARM_UP_RATE: u64 = 10_000;
-const JVM_WARM_UP_MS: u64 = 30_000;
+const JVM_WARM_UP_MS: u64 = 60_000;
 const TARN_WARM_UP_MS: u64 = 10_000;
 
 macro_rules! about {
     ($variant:literal) => {
         concat!(
             $variant,
-            " One Java producer 4.3.1 with its defaults sends 2,000 values of 1,000 bytes per \
+            " One Java producer 4.3.1 with its defaults sends 500 values of 1,000 bytes per \
              second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
              counts only the destination's writes. Tarn has the file that its setup command \
              writes, and new nodes for each row. MirrorMaker 2 has its defaults and a checkpoint \
@@ -46,7 +46,7 @@ macro_rules! about {
              per second. Each row has a new topic. After 8 s, 20 s give the CPU of both sides and \
              the disk bytes per replica. For 10 s more, a Java consumer of the destination \
              measures the lag from the scheduled send time. Then 10 s without the destination give \
-             the source's own CPU. The source's CPU leaves out its JIT compiler threads. Tarn's \
+             the source's own CPU. The CPU of JVMs leaves out their JIT compilers. Tarn's \
              copies are compared byte for byte, and MirrorMaker 2's by their record counts."
         )
     };
@@ -241,12 +241,12 @@ impl Load {
         ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + replicas), 0))?;
         self.send(ctx, RATE, FOLLOW_MS)?;
         let written_before = disk::written_bytes()?;
-        let (meter, idle_before) = (Meter::start(&pids), idle_seconds()?);
-        let source_meter = SourceMeter::start(&self.source);
+        let (meter, idle_before) = (WarmMeter::start(&pids), idle_seconds()?);
+        let source_meter = WarmMeter::start(&[self.source.pid()]);
         let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, RATE, COST_MS))?;
         let (cpu_s, wall_s) = meter.read();
         let idle_percent = 100.0 * (idle_seconds()? - idle_before) / wall_s;
-        let source_cpu = source_meter.seconds() * 1e9 / bytes;
+        let source_cpu = source_meter.read().0 * 1e9 / bytes;
         let written = (disk::written_bytes()? - written_before) as f64 / replicas as f64;
         let mut figures = vec![
             (measure::PROCESSOR_S_PER_GB, cpu_s * 1e9 / bytes),
@@ -256,9 +256,9 @@ impl Load {
         figures.extend(self.lag(ctx, to, &topic)?);
         to.detach(&self.source, &topic)?;
         self.send(ctx, RATE, SETTLE_MS)?;
-        let source_meter = SourceMeter::start(&self.source);
+        let source_meter = WarmMeter::start(&[self.source.pid()]);
         let bytes = self.send(ctx, RATE, BASELINE_MS)?;
-        let alone = source_meter.seconds() * 1e9 / bytes;
+        let alone = source_meter.read().0 * 1e9 / bytes;
         figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
         figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
         to.delete(&self.source, &topic)?;

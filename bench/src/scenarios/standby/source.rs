@@ -14,7 +14,6 @@ use tempfile::TempDir;
 
 use super::Variant;
 use crate::mirroring::wire::{self, Topic, topic_name};
-use crate::process::{Meter, jit_cpu_s};
 use crate::scenario::Ctx;
 use crate::scenarios::cluster::SETTLE_LIMIT;
 use crate::scenarios::java_client::JavaClient;
@@ -100,6 +99,10 @@ impl Source {
         self.wan.as_ref().map(Wan::namespace)
     }
 
+    pub(super) fn pid(&self) -> u32 {
+        self.kafka.process().id()
+    }
+
     pub(super) fn bootstrap(&self) -> String {
         self.kafka.bootstrap()
     }
@@ -136,29 +139,5 @@ impl Source {
             wire::set_config(self.kafka.port(), &topic.name, "min.insync.replicas", "2")?;
         }
         Ok(())
-    }
-}
-
-/// Counts the CPU of the source without its JIT compiler. Each new kind of request keeps the
-/// compiler busy for minutes, which costs more than a mirror and ends in a long-running broker.
-pub(super) struct SourceMeter {
-    pid: u32,
-    meter: Meter,
-    jit_before_s: f64,
-}
-
-impl SourceMeter {
-    pub(super) fn start(source: &Source) -> Self {
-        let pid = source.kafka.process().id();
-        Self {
-            pid,
-            meter: Meter::start(&[pid]),
-            jit_before_s: jit_cpu_s(&[pid]),
-        }
-    }
-
-    pub(super) fn seconds(&self) -> f64 {
-        let jit_s = jit_cpu_s(&[self.pid]) - self.jit_before_s;
-        self.meter.read().0 - jit_s
     }
 }
