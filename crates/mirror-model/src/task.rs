@@ -2,6 +2,7 @@
 //! while it fails, a reason. A task that panics is logged and restarted.
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,16 @@ const RESTART_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Durat
 
 /// How long a shutdown lets a job finish, so that a write in progress reaches the history.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(300);
+
+/// Waits after a pass that costs time for each of so many `items`. Events that come one by one are
+/// then served together, so that one for each item does not cost a pass for each.
+pub async fn rest_after_pass(items: usize) {
+    const PER_ITEM: Duration = Duration::from_micros(25);
+    const ITEMS: RangeInclusive<usize> = 100..=10_000;
+    if items >= *ITEMS.start() {
+        tokio::time::sleep(PER_ITEM * items.min(*ITEMS.end()) as u32).await;
+    }
+}
 
 /// What a task is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,6 +10,7 @@ use tarn_metadata::DesiredState;
 use tarn_mirror_control::broker::Broker;
 use tarn_mirror_control::commands::rejoin::has_rejoined;
 use tarn_mirror_model::partition::MirrorPartition;
+use tarn_mirror_model::task::rest_after_pass;
 use tarn_mirror_model::words;
 use tarn_types::TopicIdPartition;
 use tarn_wire::messages::read_group_offsets_response::StoredOffset;
@@ -113,6 +114,8 @@ impl Truncations {
                     words::count(in_doubt.len(), "partition")
                 ));
             }
+            let topics = round.broker.image().topics().len();
+            rest_after_pass(topics).await;
         }
     }
 }

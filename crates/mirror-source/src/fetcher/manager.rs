@@ -9,7 +9,7 @@ use std::time::Duration;
 use tarn_client::MetadataTopics;
 use tarn_fetch::{Ended, FetcherEnd, FetcherKey, FetcherManager, Outcome, Pause, Placement};
 use tarn_mirror_model::partition::FailureKind;
-use tarn_mirror_model::task::Task;
+use tarn_mirror_model::task::{Task, rest_after_pass};
 use tarn_types::{NodeId, defaults, now_ms};
 use tarn_wire::Str;
 use tokio::task::JoinSet;
@@ -96,6 +96,8 @@ impl MirrorFetcherManager {
     async fn passes(&mut self) {
         loop {
             let until = self.pass().await;
+            let partitions = self.mirror.assigned.lock().len();
+            rest_after_pass(partitions).await;
             let sleep = async {
                 match until {
                     Some(until) => tokio::time::sleep_until(until).await,

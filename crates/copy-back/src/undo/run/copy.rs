@@ -178,7 +178,8 @@ pub(crate) async fn run(
     }
     let meter = &Meter::new(context.admin.events().progress("partitions returned"));
     meter.set_remaining(jobs.len() as u64);
-    let keys = jobs.iter().map(|job| job.key.clone()).collect();
+    let keys = Vec::from_iter(jobs.iter().map(|job| job.key.clone()));
+    context.target.replicated_ends(&keys).await?;
     let disks = &DiskGuard::new(context.target.cluster.clone(), keys);
     let lanes = Lanes::new((0..LANES).map(|_| context.target.with_own_connections()));
     let copies = lanes.share(jobs, |job, target| async move {

@@ -89,10 +89,11 @@ impl<'a> LogCopy<'a> {
         }
     }
 
+    /// What earlier runs have appended must be replicated.
     pub(crate) async fn run(mut self, disks: &DiskGuard, mut meter: SizeGuard) -> Result<()> {
         let mut retry = Retry::new(self.target.retry_limit);
         let mut saved = Instant::now();
-        self.settle().await?;
+        self.read_back(None).await?;
         while let Some(offsets) = self.state.lost_from(self.state.next) {
             let before = self.state.next;
             if let Err(error) = self.copy_next(offsets, disks, &mut meter).await {

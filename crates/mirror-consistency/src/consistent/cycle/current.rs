@@ -11,6 +11,7 @@ use tarn_wire::messages::read_mirror_bounds_response::MirrorBounds;
 use tokio::sync::oneshot;
 
 use super::Cycle;
+use crate::consistent::status::NoPoint;
 use crate::consistent::tracker::Tracker;
 use crate::consistent::tracker::point::PartitionPoint;
 use crate::offsets::bounds::{self, Bounds};
@@ -94,28 +95,38 @@ impl Cycle<'_> {
         if self.check(&|_| true).is_ok() {
             return found;
         }
-        // Halving finds the few that lack one without a check for each.
+        let active = &self.view.active;
+        let mut record = |topics: &BTreeSet<&str>, why: NoPoint| {
+            let topics = topics.iter().filter_map(|it| active.get_key_value(*it));
+            found.extend(topics.map(|(name, _)| (name.as_str(), why.to_string())));
+        };
+        if let Err(why) = self.check(&|_| false) {
+            record(&active.keys().map(Str::as_str).collect(), why);
+            return found;
+        }
         let tied = BTreeSet::from_iter(ties.iter().flatten().copied());
-        let others = self
-            .view
-            .active
-            .keys()
-            .map(Str::as_str)
-            .filter(|it| !tied.contains(it));
-        let sets = Vec::from_iter(ties.iter().cloned().chain(others.map(|it| [it].into())));
-        let (mut left, lacks_all) = (vec![&sets[..]], self.check(&|_| false).is_err());
+        let others = active.keys().map(Str::as_str);
+        let others = others.filter(|it| !tied.contains(it)).map(|it| [it].into());
+        let mut sets = Vec::from_iter(ties.iter().cloned().chain(others));
+        // A check visits all of these, so they cannot have one each.
+        let catching_up = self.tracker().map(Tracker::catching_up).unwrap_or_default();
+        sets.retain(|set| match set.iter().find_map(|it| catching_up.get(it)) {
+            Some(why) => {
+                record(set, NoPoint::NotEstablished(why.to_string()));
+                false
+            }
+            None => true,
+        });
+        // Halving finds the few others that lack a point.
+        let mut left = vec![&sets[..]];
         while let Some(part) = left.pop() {
             let selected = BTreeSet::from_iter(part.iter().flatten().copied());
             match self.check(&|topic| selected.contains(topic)) {
                 Ok(_) => {}
-                Err(_) if part.len() > 1 && !lacks_all => {
+                Err(_) if part.len() > 1 => {
                     left.extend(<[_; 2]>::from(part.split_at(part.len() / 2)));
                 }
-                Err(why) => {
-                    let active = &self.view.active;
-                    let topics = selected.iter().filter_map(|it| active.get_key_value(*it));
-                    found.extend(topics.map(|(name, _)| (name.as_str(), why.to_string())));
-                }
+                Err(why) => record(&selected, why),
             }
         }
         found

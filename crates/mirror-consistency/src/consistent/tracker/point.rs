@@ -102,24 +102,38 @@ impl Tracker {
         logs.filter(|it| !it.0.is_offsets())
     }
 
+    fn is_active(&self, id: LogId) -> bool {
+        self.topics.contains_key(&id.topic) && !self.is_stopped(id) && !self.is_deleted(id)
+    }
+
+    fn logs_without_point(&self) -> impl DoubleEndedIterator<Item = LogId> {
+        let busy = self.logs.busy();
+        busy.filter(|(_, log)| !log.has_point()).map(|(id, _)| *id)
+    }
+
+    fn why_no_point(&self, id: LogId) -> Unproven {
+        match self.restart {
+            _ if self.logs[&id].has_skipped => Unproven::Skipped(self.name_of(id)),
+            Some((reason, _)) => Unproven::Restarted(self.name_of(id), reason),
+            None => Unproven::CatchingUp(self.name_of(id)),
+        }
+    }
+
+    /// The mirrored topics that fail [`Tracker::check`] because they have not caught up.
+    pub(crate) fn catching_up(&self) -> BTreeMap<&str, Unproven> {
+        let logs = self.logs_without_point().filter(|id| self.is_active(*id));
+        BTreeMap::from_iter(logs.map(|id| (self.topic_of(id), self.why_no_point(id))))
+    }
+
     /// Checks that the mirrored topics that are `selected` have a point.
     pub(crate) fn check(&self, selected: &impl Fn(&str) -> bool) -> Result<(), Unproven> {
         if !self.is_started {
             return Err(Unproven::Loading);
         }
-        let is_active = |id: LogId| {
-            self.topics.contains_key(&id.topic) && !self.is_stopped(id) && !self.is_deleted(id)
-        };
-        let is_selected = |id: LogId| is_active(id) && selected(self.topic_of(id));
-        let mut needed = self.logs.busy().rev();
-        if let Some((id, log)) =
-            needed.find(|(id, log)| !log.has_point() && (id.is_offsets() || is_selected(**id)))
-        {
-            return Err(match self.restart {
-                _ if log.has_skipped => Unproven::Skipped(self.name_of(*id)),
-                Some((reason, _)) => Unproven::Restarted(self.name_of(*id), reason),
-                None => Unproven::CatchingUp(self.name_of(*id)),
-            });
+        let is_selected = |id: LogId| self.is_active(id) && selected(self.topic_of(id));
+        let is_needed = |id: &LogId| id.is_offsets() || is_selected(*id);
+        if let Some(id) = self.logs_without_point().rfind(is_needed) {
+            return Err(self.why_no_point(id));
         }
         for topics in self.tied() {
             let firsts = || {
@@ -135,7 +149,7 @@ impl Tracker {
             if let Some(other) = firsts().find(|id| self.stopped.contains(&id.topic)) {
                 return Err(Unproven::TiedToStopped(name(inside), name(other)));
             }
-            if let Some(other) = firsts().find(|id| is_active(*id) && !is_selected(*id)) {
+            if let Some(other) = firsts().find(|id| self.is_active(*id) && !is_selected(*id)) {
                 return Err(Unproven::Tied(name(inside), name(other)));
             }
         }
