@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use tarn_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use tarn_wire::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use tarn_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use tarn_wire::{ErrorCode, Str};
 
@@ -54,28 +53,8 @@ pub fn bounds_request(replica_id: i32, partitions: &[(Str, i32)], end: bool) -> 
     }
 }
 
-/// The offset answered for one partition.
-///
-/// # Errors
-/// Why there is none; OFFSET_NOT_AVAILABLE when the leader knows no offset.
+/// The offset of each partition. OFFSET_NOT_AVAILABLE means that the leader knows none.
 pub fn read_bounds(
-    response: &ListOffsetsResponse,
-    topic: &str,
-    partition: i32,
-) -> Result<i64, NoOffset> {
-    let of_topic = response
-        .topics
-        .iter()
-        .filter(|t| t.name == *topic)
-        .flat_map(|t| &t.partitions);
-    let found = of_topic
-        .into_iter()
-        .find(|p| p.partition_index == partition);
-    offset_in(response, found)
-}
-
-/// As [`read_bounds`] for each of many partitions, without a search for each.
-pub fn read_all_bounds(
     response: &ListOffsetsResponse,
     partitions: &[(Str, i32)],
 ) -> Vec<Result<i64, NoOffset>> {
@@ -85,22 +64,15 @@ pub fn read_all_bounds(
             found.entry((&topic.name, p.partition_index)).or_insert(p);
         }
     }
-    let answers = partitions
-        .iter()
-        .map(|(topic, index)| found.get(&(topic, *index)).copied());
-    answers.map(|it| offset_in(response, it)).collect()
-}
-
-fn offset_in(
-    response: &ListOffsetsResponse,
-    found: Option<&ListOffsetsPartitionResponse>,
-) -> Result<i64, NoOffset> {
-    let found = found.ok_or(NoOffset::LeftOut {
-        throttle_ms: response.throttle_time_ms,
-    })?;
-    match ErrorCode(found.error_code) {
-        ErrorCode::NONE if found.offset >= 0 => Ok(found.offset),
-        ErrorCode::NONE => Err(NoOffset::Refused(ErrorCode::OFFSET_NOT_AVAILABLE)),
-        code => Err(NoOffset::Refused(code)),
-    }
+    let throttle_ms = response.throttle_time_ms;
+    let offset = |(topic, index): &(Str, i32)| {
+        let found = found.get(&(topic, *index));
+        let found = found.ok_or(NoOffset::LeftOut { throttle_ms })?;
+        match ErrorCode(found.error_code) {
+            ErrorCode::NONE if found.offset >= 0 => Ok(found.offset),
+            ErrorCode::NONE => Err(NoOffset::Refused(ErrorCode::OFFSET_NOT_AVAILABLE)),
+            code => Err(NoOffset::Refused(code)),
+        }
+    };
+    partitions.iter().map(offset).collect()
 }

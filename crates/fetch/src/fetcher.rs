@@ -26,7 +26,6 @@ use crate::held_back::HeldBack;
 use crate::size_limits::SizeLimits;
 use crate::sizing::Sizing;
 use crate::{FetchPolicy, FetchSession, FetcherKey, PartitionRequests};
-use bounds::BoundsWanted;
 use limits::OwnLimits;
 use response::ResponseState;
 
@@ -175,7 +174,8 @@ pub(crate) struct Fetcher<P: FetchPolicy> {
     handed_over: BTreeSet<usize>,
     sent: Sent,
     response: ResponseState,
-    bounds: BoundsWanted,
+    /// Partitions whose log end was out of range at the leader.
+    out_of_range: Vec<usize>,
     held_back: HeldBack,
     own: OwnLimits,
     /// Good responses that are not recorded yet.
@@ -216,7 +216,7 @@ impl<P: FetchPolicy> Fetcher<P> {
                 fences: false,
             },
             response: ResponseState::new(now),
-            bounds: BoundsWanted::default(),
+            out_of_range: Vec::new(),
             held_back: HeldBack::default(),
             own: OwnLimits::default(),
             progress: Vec::new(),
@@ -394,7 +394,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             self.record_progress();
             let count = assignment.partitions.len();
             self.assignment = assignment;
-            self.bounds.out_of_range.clear();
+            self.out_of_range.clear();
             self.told.session.reset();
             self.told.requests = PartitionRequests::new(count);
             self.told.touched.clear();

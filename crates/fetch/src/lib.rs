@@ -42,7 +42,7 @@ mod stalls;
 mod throttle;
 mod topics;
 
-pub use bounds::{LogBounds, NoOffset, bounds_request, read_all_bounds, read_bounds};
+pub use bounds::{LogBounds, NoOffset, bounds_request, read_bounds};
 pub use catch_up::{CatchUpOrder, Served};
 pub use fetcher::{FetcherEnd, scan_every};
 pub use held_back::HeldBackReason;

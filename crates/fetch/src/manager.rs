@@ -147,8 +147,7 @@ impl<P: FetchPolicy> FetcherManager<P> {
     pub async fn ended(&mut self) -> Ended<P> {
         loop {
             let Some(joined) = self.running.join_next_with_id().await else {
-                std::future::pending::<()>().await;
-                continue;
+                return std::future::pending().await;
             };
             if let Some(ended) = self.task_ended(joined) {
                 return ended;

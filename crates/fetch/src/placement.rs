@@ -1,5 +1,6 @@
 //! Which fetcher serves which partition. Pure.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -31,19 +32,11 @@ pub struct Placement {
 impl Placement {
     /// Of these partitions over so many fetchers for each broker.
     pub fn new<P: FetchedPartition>(partitions: &[Arc<P>], fetchers: i32) -> Placement {
-        let mut directories: Vec<PathBuf> = Vec::new();
-        for partition in partitions {
-            let dir = partition.directory();
-            let is_last = directories.last().is_some_and(|last| last == dir);
-            if !is_last && !directories.iter().any(|d| d == dir) {
-                directories.push(dir.to_path_buf());
-            }
-        }
-        directories.sort();
+        let directories = BTreeSet::from_iter(partitions.iter().map(|it| it.directory()));
         Placement {
             fetchers: fetchers.max(1),
             used: fetchers.max(1),
-            directories,
+            directories: directories.into_iter().map(PathBuf::from).collect(),
         }
     }
 

@@ -201,9 +201,7 @@ pub trait FetchPolicy: Send + Sync + 'static {
     fn failed(&self, error: &Self::Error);
 
     /// A response names a broker, which may lead some partitions by now.
-    fn learn_broker(&self, endpoint: &NodeEndpoint) {
-        let _ = endpoint;
-    }
+    fn learn_broker(&self, _endpoint: &NodeEndpoint) {}
 
     /// How the partition is asked for next. Called for partitions whose answer may be another one
     /// now, and for all after each `assign`. Every few seconds it is also called for all
@@ -217,8 +215,7 @@ pub trait FetchPolicy: Send + Sync + 'static {
 
     /// Whether a scan must renew this request of an idle partition, which may have changed without
     /// a response or a nudge. Only for a policy that [acknowledges](FetchOptions::acknowledges).
-    fn is_outdated(&self, partition: &Self::Partition, request: PartitionRequest) -> bool {
-        let _ = (partition, request);
+    fn is_outdated(&self, _partition: &Self::Partition, _request: PartitionRequest) -> bool {
         true
     }
 
@@ -230,8 +227,7 @@ pub trait FetchPolicy: Send + Sync + 'static {
 
     /// When the next request has to be made again, even if no response mentions the partition. Only
     /// for a policy that [acknowledges](FetchOptions::acknowledges): see [`Self::is_outdated`].
-    fn renew_at(&self, partition: &Self::Partition, now: Instant) -> Option<Instant> {
-        let _ = (partition, now);
+    fn renew_at(&self, _partition: &Self::Partition, _now: Instant) -> Option<Instant> {
         None
     }
 
@@ -239,23 +235,19 @@ pub trait FetchPolicy: Send + Sync + 'static {
     /// Fetch says may have to be on disk first.
     fn settle(
         &self,
-        partitions: &[Arc<Self::Partition>],
-        touched: &[usize],
+        _partitions: &[Arc<Self::Partition>],
+        _touched: &[usize],
     ) -> impl Future<Output = ()> + Send {
-        let _ = (partitions, touched);
         std::future::ready(())
     }
 
     /// Whether the leader has to be asked where its log begins before the partition can be fetched.
-    fn needs_start(&self, partition: &Self::Partition, now: Instant) -> bool {
-        let _ = (partition, now);
+    fn needs_start(&self, _partition: &Self::Partition, _now: Instant) -> bool {
         false
     }
 
     /// Where the leader's log begins, for a partition that needed it.
-    fn start_found(&self, partition: &Arc<Self::Partition>, start: Result<i64, NoOffset>) {
-        let _ = (partition, start);
-    }
+    fn start_found(&self, _partition: &Arc<Self::Partition>, _start: Result<i64, NoOffset>) {}
 
     /// The bounds of the leader's log, which does not have the offset that was asked for.
     fn out_of_range(&self, partition: &Arc<Self::Partition>, bounds: Result<LogBounds, NoOffset>);
@@ -301,24 +293,20 @@ pub trait FetchPolicy: Send + Sync + 'static {
     );
 
     /// Good responses, once nothing waits for it any more.
-    fn record_progress(&self, progress: Vec<(Arc<Self::Partition>, Self::Progress)>) {
-        let _ = progress;
-    }
+    fn record_progress(&self, _progress: Vec<(Arc<Self::Partition>, Self::Progress)>) {}
 
     /// Complete responses left these out: the leader has nothing new, which is an answer too.
     /// The last of them answered a Fetch that was `sent` then.
     fn nothing_new<'a>(
         &self,
-        partitions: impl Iterator<Item = &'a Arc<Self::Partition>>,
-        sent: Instant,
+        _partitions: impl Iterator<Item = &'a Arc<Self::Partition>>,
+        _sent: Instant,
     ) {
-        let _ = (partitions, sent);
     }
 
     /// The throttles of each of these partitions; empty = there are none. Their fetcher waits for
     /// all of them. Read again after each [`assign`](crate::FetcherManager::assign).
-    fn throttles(&self, partitions: &[Arc<Self::Partition>]) -> Vec<Vec<Arc<Throttle>>> {
-        let _ = partitions;
+    fn throttles(&self, _partitions: &[Arc<Self::Partition>]) -> Vec<Vec<Arc<Throttle>>> {
         Vec::new()
     }
 
@@ -328,21 +316,18 @@ pub trait FetchPolicy: Send + Sync + 'static {
     }
 
     /// What a good response brought and left, for throttles and the order of catch-up.
-    fn served(&self, partition: &Self::Partition, progress: &Self::Progress) -> Served {
-        let _ = (partition, progress);
+    fn served(&self, _partition: &Self::Partition, _progress: &Self::Progress) -> Served {
         Served::default()
     }
 
     /// The time since the leader last had no more of the partition than is here, if that is known.
     /// The current response does not count yet. Partitions with a short lag are live.
-    fn lag(&self, partition: &Self::Partition, now: TimeMs) -> Option<Duration> {
-        let _ = (partition, now);
+    fn lag(&self, _partition: &Self::Partition, _now: TimeMs) -> Option<Duration> {
         None
     }
 
     /// What all readers of the fetcher's broker share. Read together with the throttles.
-    fn shared_rate(&self, key: FetcherKey) -> Arc<SharedRate> {
-        let _ = key;
+    fn shared_rate(&self, _key: FetcherKey) -> Arc<SharedRate> {
         Arc::default()
     }
 
@@ -351,53 +336,43 @@ pub trait FetchPolicy: Send + Sync + 'static {
     fn partitions_wait(&self) {}
 
     /// Follows records of a backlog. The rest of the response is read when this is done.
-    fn pace(&self, partition: &Self::Partition) -> impl Future<Output = ()> + Send {
-        let _ = partition;
+    fn pace(&self, _partition: &Self::Partition) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 
     /// Whether [`FetchPolicy::hand_over`] takes backlogs from this fetcher, now or in a moment.
-    fn takes_backlogs(&self, key: FetcherKey) -> bool {
-        let _ = key;
+    fn takes_backlogs(&self, _key: FetcherKey) -> bool {
         false
     }
 
     /// The limit for the responses of a fetcher that keeps its backlogs.
-    fn backlog_bytes_max(&self, key: FetcherKey) -> i32 {
-        let _ = key;
+    fn backlog_bytes_max(&self, _key: FetcherKey) -> i32 {
         i32::MAX
     }
 
     /// A response had records of a live partition, of about this age.
-    fn served_live(&self, key: FetcherKey, lag: Duration) {
-        let _ = (key, lag);
-    }
+    fn served_live(&self, _key: FetcherKey, _lag: Duration) {}
 
     /// A response has left these partitions behind. Its Fetch was `sent` then. Returns the indices
     /// of those that the policy reads itself from now on.
     fn hand_over<'a>(
         &self,
-        key: FetcherKey,
-        behind: impl Iterator<Item = Behind<'a, Self::Partition>>,
-        sent: Instant,
-        answer: Answer,
+        _key: FetcherKey,
+        _behind: impl Iterator<Item = Behind<'a, Self::Partition>>,
+        _sent: Instant,
+        _answer: Answer,
     ) -> Vec<usize> {
-        let _ = (key, behind, sent, answer);
         Vec::new()
     }
 
     /// A quota of the broker has throttled a response.
-    fn throttled(&self, key: FetcherKey, throttle_ms: i32) {
-        let _ = (key, throttle_ms);
-    }
+    fn throttled(&self, _key: FetcherKey, _throttle_ms: i32) {}
 
     /// A response has left records at the broker, or is taking long to arrive.
     fn busy(&self) {}
 
     /// The broker has records of this partition and sent none. The next Fetch requests `bytes`.
-    fn withheld(&self, partition: &Self::Partition, bytes: i32) {
-        let _ = (partition, bytes);
-    }
+    fn withheld(&self, _partition: &Self::Partition, _bytes: i32) {}
 
     /// The broker holds its responses back, or answers without anything.
     fn held_back(&self, partitions: &[Arc<Self::Partition>], reason: HeldBackReason);

@@ -96,11 +96,8 @@ impl FetchSession {
     /// Forgets the session; the next Fetch names everything and asks for a new one.
     pub fn reset(&mut self) {
         let stale_id = if self.id != 0 { self.id } else { self.stale_id };
-        *self = FetchSession {
-            turn: self.turn,
-            stale_id,
-            ..FetchSession::default()
-        };
+        self.lost();
+        self.stale_id = stale_id;
     }
 
     /// As [`FetchSession::reset`], when the source does not know the session any more.
@@ -178,11 +175,7 @@ impl FetchSession {
             self.id = session_id;
             self.epoch = 1;
         } else {
-            self.epoch = if self.epoch == i32::MAX {
-                1
-            } else {
-                self.epoch + 1
-            };
+            self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         }
     }
 

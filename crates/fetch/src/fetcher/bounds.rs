@@ -9,17 +9,10 @@ use tarn_wire::{Message, Str};
 use tokio::time::Instant;
 
 use super::{Fetcher, Result};
-use crate::{FetchPolicy, FetchedPartition, LogBounds, NoOffset, bounds_request, read_all_bounds};
+use crate::{FetchPolicy, FetchedPartition, LogBounds, NoOffset, bounds_request, read_bounds};
 
 /// Partitions in one ListOffsets.
 const BOUNDS_CHUNK: usize = 1_000;
-
-/// What waits for a connection without open requests.
-#[derive(Default)]
-pub(super) struct BoundsWanted {
-    /// Partitions whose log end was out of range at the leader.
-    pub(super) out_of_range: Vec<usize>,
-}
 
 type Bounds = Vec<std::result::Result<i64, NoOffset>>;
 
@@ -45,7 +38,7 @@ impl<P: FetchPolicy> Fetcher<P> {
 
     /// Partitions whose log end was out of range at the leader.
     pub(super) async fn ask_bounds(&mut self, connection: &mut Connection) -> Result<(), P> {
-        let indices = std::mem::take(&mut self.bounds.out_of_range);
+        let indices = std::mem::take(&mut self.out_of_range);
         let partitions: Vec<Arc<P::Partition>> = indices
             .iter()
             .map(|&i| self.assignment.partitions[i].clone())
@@ -78,6 +71,6 @@ impl<P: FetchPolicy> Fetcher<P> {
             .require::<ListOffsetsRequest>(connection.peer(), wanted)?;
         let request = bounds_request(self.policy.options().replica_id, &names, end);
         let response = connection.call_at(&request, version).await?;
-        Ok(read_all_bounds(&response, &names))
+        Ok(read_bounds(&response, &names))
     }
 }

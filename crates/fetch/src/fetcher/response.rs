@@ -358,7 +358,7 @@ impl<P: FetchPolicy> Fetcher<P> {
             let partition = &self.assignment.partitions[index];
             let after = self.policy.error(partition, code, tags, requested);
             if after == AfterError::AskBounds {
-                self.bounds.out_of_range.push(index);
+                self.out_of_range.push(index);
             }
             return None;
         };

@@ -30,10 +30,10 @@ fn bounds_request(handle: &Handle, partitions: &[(Str, i32)], end: bool) -> List
 /// The offset answered for one partition, unless it is not believed.
 fn read_bounds(
     response: &ListOffsetsResponse,
-    topic: &str,
+    topic: &Str,
     partition: i32,
 ) -> Result<i64, NoValue> {
-    let offset = tarn_fetch::read_bounds(response, topic, partition);
+    let offset = tarn_fetch::read_bounds(response, &[(topic.clone(), partition)])[0];
     offset.map_err(NoValue::from).and_then(believed_bound)
 }
 
@@ -47,7 +47,7 @@ pub async fn list_bounds(
     let request = bounds_request(handle, partitions, end);
     let wanted = ListOffsetsRequest::VERSIONS;
     let response = client.note_broker(handle.call_within(&request, wanted).await)?;
-    let offsets = tarn_fetch::read_all_bounds(&response, partitions).into_iter();
+    let offsets = tarn_fetch::read_bounds(&response, partitions).into_iter();
     Ok(offsets.map(|it| believed_bound(it?)).collect())
 }
 
