@@ -31,9 +31,10 @@ const LIFTED_AFTER: Duration = Duration::from_secs(18);
 /// Unused time counts up to this, which makes up for round trips.
 const CREDIT: Duration = Duration::from_millis(250);
 const AVERAGE_SECONDS: u32 = 15;
-/// A lower average comes from a few reads, and may only mean that another consumer had a burst. It
-/// sets no pace until the broker has throttled for [`BURST_MAX`].
+/// A lower average comes from a few reads, and may only mean that another consumer had a burst. Its
+/// pace rises so many times as fast, until the broker has throttled for [`BURST_MAX`].
 const AVERAGE_MIN: f64 = 128e3;
+const HASTE: u32 = 3;
 const BURST_MAX: Duration = Duration::from_secs(25);
 /// With a lower average, nothing is being read.
 const AVERAGE_IDLE: f64 = 8e3;
@@ -48,6 +49,7 @@ pub(crate) struct Pace {
     throttled: Option<Range<Instant>>,
     /// The rate at the end of the pause. `None` is no limit.
     bytes_per_second: Option<f64>,
+    is_tentative: bool,
     next_read_at: Option<Instant>,
 }
 
@@ -81,10 +83,16 @@ impl Pace {
         let (Some(first_rate), Some(throttled)) = (self.bytes_per_second, &self.throttled) else {
             return;
         };
-        let age = (now - throttled.end).div_duration_f64(DOUBLED_AFTER);
+        let haste = if self.is_tentative { HASTE } else { 1 };
+        let lifted_at = throttled.end + LIFTED_AFTER / haste;
+        if self.is_tentative && now >= lifted_at {
+            // What was read beside that consumer says nothing about what is free now.
+            self.reading_since = self.reading_since.max(Some(throttled.end));
+        }
+        let age = (now - throttled.end).div_duration_f64(DOUBLED_AFTER / haste);
         let time = Duration::from_secs_f64(bytes as f64 / (first_rate * age.powi(2).exp2()));
         let start = self.next_read_at.max(now.checked_sub(CREDIT));
-        self.hold((start.unwrap_or(now) + time).min(throttled.end + LIFTED_AFTER));
+        self.hold((start.unwrap_or(now) + time).min(lifted_at));
     }
 
     /// The broker has throttled a response of any reader.
@@ -99,18 +107,15 @@ impl Pace {
         let since = before.map_or(now, |it| it.start);
         self.throttled = Some(since..now + self.pause);
         self.hold(now + self.pause);
-        let average_min = match now < since + BURST_MAX {
-            true => AVERAGE_MIN,
-            false => AVERAGE_IDLE,
-        };
-        self.bytes_per_second = self.average(average_min, now).map(|it| it * SHARE);
+        self.is_tentative = now < since + BURST_MAX && self.recent.at(now) < AVERAGE_MIN;
+        self.bytes_per_second = self.average(now).map(|it| it * SHARE);
     }
 
     /// The time before reads began does not count.
-    fn average(&self, average_min: f64, now: Instant) -> Option<f64> {
+    fn average(&self, now: Instant) -> Option<f64> {
         let seconds = (now - self.reading_since? + CREDIT).as_secs_f64();
         let weight = 1.0 - (-seconds / f64::from(AVERAGE_SECONDS)).exp();
         let recent = self.recent.at(now);
-        (recent >= average_min).then(|| recent / weight)
+        (recent >= AVERAGE_IDLE).then(|| recent / weight)
     }
 }

@@ -27,7 +27,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 /// Beside live partitions, another read requests what its reader gets in this time.
 const OTHER_READ: Duration = Duration::from_millis(500);
-const OTHER_READ_BYTES_MIN: i32 = 256 << 10;
+const OTHER_READ_BYTES_MIN: i32 = 128 << 10;
 
 /// What the readers of one broker, or those under one throttle, know of each other.
 #[derive(Debug, Default)]

@@ -14,7 +14,7 @@ use crate::sizing::RESPONSE_BYTES_MAX;
 /// What the Java consumer requests per partition, so what brokers are tuned to serve.
 const USUAL_BYTES: i32 = 1 << 20;
 /// The same for a response under a quota.
-const THROTTLED_BYTES: i32 = 256 << 10;
+const THROTTLED_BYTES: i32 = 128 << 10;
 /// Limits go below those, down to this, when no record has arrived for [`STARVED_AFTER`].
 const BYTES_MIN: i32 = 16 << 10;
 const STARVED_AFTER: Duration = Duration::from_secs(11);

@@ -49,6 +49,9 @@ struct Case {
 #[derive(Debug)]
 struct Outcome {
     lag: Duration,
+    /// The longest lag during the start.
+    first_lag: Duration,
+    backlog_bytes: u64,
     /// The bytes of the backlog, as a part of what live partitions leave of the quota.
     used: f64,
     requests_per_second: f64,
@@ -149,22 +152,27 @@ impl Case {
             } = self.loads[broker];
             let seconds = self.measured.as_secs_f64();
             let free = rule.bytes_per_second * (1.0 - live_share) * seconds;
+            let backlog_bytes = after.backlog_bytes - before.backlog_bytes;
             Outcome {
                 lag: after.longest_lag,
-                used: (after.backlog_bytes - before.backlog_bytes) as f64 / free,
+                first_lag: before.longest_lag,
+                backlog_bytes,
+                used: backlog_bytes as f64 / free,
                 requests_per_second: f64::from(after.requests - before.requests) / seconds,
             }
         };
         brokers.map(outcome).collect()
     }
 
-    fn assert_live_goes_first(&self) {
-        for (outcome, load) in self.run().iter().zip(&self.loads) {
+    fn assert_live_goes_first(&self) -> Vec<Outcome> {
+        let outcomes = self.run();
+        for (outcome, load) in outcomes.iter().zip(&self.loads) {
             if load.live_share < 1.0 {
                 assert!(outcome.lag <= LAG_MAX, "{outcome:?} of {self:?}");
                 assert!(outcome.used >= 0.5, "{outcome:?} of {self:?}");
             }
         }
+        outcomes
     }
 }
 
@@ -204,7 +212,25 @@ async fn consume(broker: Arc<Broker>) {
 #[test]
 fn a_backlog_gets_what_live_partitions_leave_of_a_quota() {
     for seed in seeds() {
-        Case::drawn(seed).assert_live_goes_first();
+        let case = Case::drawn(seed);
+        for outcome in case.assert_live_goes_first() {
+            let is_within_window = outcome.first_lag <= case.window() + LAG_MAX;
+            assert!(is_within_window, "{outcome:?} of {case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_backlog_goes_on_beside_live_partitions_that_need_the_whole_quota() {
+    for seed in seeds().step_by(4) {
+        let mut case = Case::drawn(seed);
+        case.measured = Duration::from_secs(300);
+        for load in &mut case.loads {
+            load.live_share = 1.0;
+        }
+        for outcome in case.run() {
+            assert!(outcome.backlog_bytes > 0, "{outcome:?} of {case:?}");
+        }
     }
 }
 
