@@ -17,8 +17,6 @@ use crate::mirroring::wire::Topic;
 use crate::process::{WarmMeter, idle_seconds};
 use crate::scenario::{Ctx, Rounds, Sample, Scenario, Side};
 
-/// Records per second. Three Kafka brokers leave the machine some idle time at this rate.
-const RATE: u64 = 500;
 const VALUE_BYTES: f64 = 1_000.0;
 const WARM_UP_PARTITIONS: u64 = 100;
 const SETTLE_MS: u64 = 2_000;
@@ -38,8 +36,8 @@ macro_rules! about {
     ($variant:literal) => {
         concat!(
             $variant,
-            " One Java producer 4.3.1 with its defaults sends 500 values of 1,000 bytes per \
-             second, with random keys, to one Kafka broker. Its log is in memory, so that the disk \
+            " One Java producer 4.3.1 with its defaults sends values of 1,000 bytes \
+             with random keys to one Kafka broker. Its log is in memory, so that the disk \
              counts only the destination's writes. Tarn has the file that its setup command \
              writes, and new nodes for each row. MirrorMaker 2 has its defaults and a checkpoint \
              connector that syncs offsets, and runs for all rounds. Each warms up at 10,000 records \
@@ -57,8 +55,9 @@ macro_rules! about_loopback {
         concat!(
             $brokers,
             about!(
-                " Loopback. Two more Java clients transform 20 records per second in transactions \
-                 with offsets, and another commits plainly; both sides copy their topics too."
+                " Loopback, and 500 records per second unless the row names a rate. Two more Java \
+                 clients transform 20 records per second in transactions with offsets, and another \
+                 commits plainly; both sides copy their topics too."
             )
         )
     };
@@ -116,9 +115,9 @@ impl Scenario for Variant {
                 about_loopback!("Three brokers and replicas, and min.insync.replicas=2.")
             }
             Self::Wan => about!(
-                "One node, 1,000 partitions and a round trip of 30 or 70 ms without loss. The \
-                 operating system tunes the source's send buffers and MirrorMaker 2's receive \
-                 buffers; all else is default."
+                "One node, 1,000 partitions, 5,000 records per second and a round trip of 30 or \
+                 70 ms without loss. The operating system tunes the source's send buffers and \
+                 MirrorMaker 2's receive buffers; all else is default."
             ),
         }
     }
@@ -173,7 +172,7 @@ impl Rounds for Standbys {
         let rows = Row::of(self.variant).into_iter();
         for row in rows.filter(|row| ctx.runs_row(row.name)) {
             let destination = match (side, &mut self.mirror_maker) {
-                (Side::Mm2, _) if row.linger_ms.is_some() => continue,
+                (Side::Mm2, _) if !row.is_compared => continue,
                 (Side::Mm2, Some(mirror_maker)) => mirror_maker,
                 _ => &mut Destination::tarn(self.variant.brokers()),
             };
@@ -219,7 +218,7 @@ impl Load {
         let topic = self.open_topic(ctx, WARM_UP_PARTITIONS)?;
         to.follow(ctx, &self.source, &topic, None)?;
         self.send(ctx, WARM_UP_RATE, JVM_WARM_UP_MS)?;
-        self.lag(ctx, to, &topic)?;
+        self.lag(ctx, to, &topic, rows::RATE)?;
         to.detach(&self.source, &topic)?;
         to.delete(&self.source, &topic)
     }
@@ -238,12 +237,12 @@ impl Load {
         if matches!(to, Destination::Tarn(_)) {
             self.send(ctx, WARM_UP_RATE, TARN_WARM_UP_MS)?;
         }
-        ctx.warm_cache(ctx.scaled(RATE * (COST_MS + LAG_MS) * (1 + replicas), 0))?;
-        self.send(ctx, RATE, FOLLOW_MS)?;
+        ctx.warm_cache(ctx.scaled(row.rate * (COST_MS + LAG_MS) * (1 + replicas), 0))?;
+        self.send(ctx, row.rate, FOLLOW_MS)?;
         let written_before = disk::written_bytes()?;
         let (meter, idle_before) = (WarmMeter::start(&pids), idle_seconds()?);
         let source_meter = WarmMeter::start(&[self.source.pid()]);
-        let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, RATE, COST_MS))?;
+        let bytes = ctx.profiled(Some(pids[0]), profile, || self.send(ctx, row.rate, COST_MS))?;
         let (cpu_s, wall_s) = meter.read();
         let idle_percent = 100.0 * (idle_seconds()? - idle_before) / wall_s;
         let source_cpu = source_meter.read().0 * 1e9 / bytes;
@@ -253,11 +252,11 @@ impl Load {
             (measure::IDLE_PERCENT, idle_percent),
             (measure::DISK_BYTES_PER_BYTE, written / bytes),
         ];
-        figures.extend(self.lag(ctx, to, &topic)?);
+        figures.extend(self.lag(ctx, to, &topic, row.rate)?);
         to.detach(&self.source, &topic)?;
-        self.send(ctx, RATE, SETTLE_MS)?;
+        self.send(ctx, row.rate, SETTLE_MS)?;
         let source_meter = WarmMeter::start(&[self.source.pid()]);
-        let bytes = self.send(ctx, RATE, BASELINE_MS)?;
+        let bytes = self.send(ctx, row.rate, BASELINE_MS)?;
         let alone = source_meter.read().0 * 1e9 / bytes;
         figures.push((measure::SOURCE_ALONE_S_PER_GB, alone));
         figures.push((measure::SOURCE_ADDED_S_PER_GB, source_cpu - alone));
@@ -270,15 +269,16 @@ impl Load {
         ctx: &Ctx,
         to: &Destination,
         topic: &Topic,
+        rate: u64,
     ) -> Result<Vec<(&'static str, f64)>> {
         let bootstrap = to.bootstrap();
         to.await_caught_up(&self.source, topic)?;
         let [] = self
             .consumer
             .run(&format!("open {bootstrap} {}", topic.name))?;
-        let mut bytes = self.send(ctx, RATE, SETTLE_MS)?;
+        let mut bytes = self.send(ctx, rate, SETTLE_MS)?;
         let [] = self.consumer.run("reset")?;
-        bytes += self.send(ctx, RATE, LAG_MS)?;
+        bytes += self.send(ctx, rate, LAG_MS)?;
         let [p50, p99] = self
             .consumer
             .run(&format!("close {}", bytes / VALUE_BYTES))?;
