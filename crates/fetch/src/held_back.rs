@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::pace::THROTTLED_FOR;
 use crate::stalls::{HASTY_ANSWERS, StallCounter};
 
 /// The longest pause for one throttle time of a broker.
 const THROTTLE_MAX: Duration = Duration::from_secs(30);
 /// The time between polls under a quota on request time.
-const REST: Duration = Duration::from_millis(400);
+const REST: Duration = Duration::from_millis(300);
+/// So long after the last sign of it. Faster polls can meet it again, which costs seconds of lag.
+const RESTS_FOR: Duration = Duration::from_mins(5);
 /// Such a quota gives short throttle times.
 const PROBED_THROTTLE_MS_MAX: i32 = 1_000;
 /// After this many empty responses in a row that came too soon, describe tells of them.
@@ -99,13 +100,13 @@ impl HeldBack {
     /// Whether the last response may have met a quota on request time, of which nothing recent is
     /// known.
     pub(crate) fn needs_probe(&self) -> bool {
-        let is_known = self.rests_until > Some(Instant::now() + THROTTLED_FOR / 2);
+        let is_known = self.rests_until > Some(Instant::now() + RESTS_FOR / 2);
         (1..=PROBED_THROTTLE_MS_MAX).contains(&self.throttle_ms) && !is_known
     }
 
     /// The broker has throttled a request without records, which a quota on bytes never does.
     pub(crate) fn probe_throttled(&mut self) {
-        self.rests_until = Some(Instant::now() + THROTTLED_FOR);
+        self.rests_until = Some(Instant::now() + RESTS_FOR);
     }
 
     /// The shortest time between polls, so that few requests carry the same records.

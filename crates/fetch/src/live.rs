@@ -29,7 +29,7 @@ const ROUND_TRIPS_PER_BATCH: u32 = 8;
 /// without it, it gets room for whole batches.
 pub(crate) const PASSED_OVER_MAX: u32 = 2;
 /// Under a quota on request time, one request is for so many reads of a backlog.
-const READS_AT_ONCE: i32 = 3;
+const READS_AT_ONCE: i32 = 2;
 /// Batches that seem equal can differ by one part in so many.
 const BATCH_TOLERANCE: i32 = 16;
 

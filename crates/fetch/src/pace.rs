@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::shared_rate::RecentRate;
 
 /// A broker counts as throttling for this long after a throttled response.
-pub(crate) const THROTTLED_FOR: Duration = Duration::from_secs(60);
+const THROTTLED_FOR: Duration = Duration::from_secs(60);
 /// The pause doubles if the broker throttles again this soon after it, and shrinks otherwise.
 const AGAIN_WITHIN: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
