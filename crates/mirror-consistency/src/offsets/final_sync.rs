@@ -110,6 +110,8 @@ impl GroupSync {
             MirrorState::Preparing | MirrorState::UleRecovery
         );
         if is_consistent || is_unproven {
+            let released = groups.truncations.push(broker, partition.key(), true)?;
+            groups.truncations.has_failover.notify_one();
             return Some(FinalSync {
                 began: Instant::now(),
                 coordinators_wait: if is_consistent {
@@ -118,7 +120,7 @@ impl GroupSync {
                     COORDINATORS_WAIT_MAX
                 },
                 asking: None,
-                released: groups.truncations.push(broker, partition.key(), true)?,
+                released,
             });
         }
         let (key, end) = (partition.key(), record.last_mirror_offset?);

@@ -40,6 +40,8 @@ type Batch = BTreeMap<TopicIdPartition, Waiting>;
 pub(super) struct Truncations {
     waiting: Mutex<Batch>,
     has_waiting: Notify,
+    /// A failover waits only for a moment, so it ends the rest between two batches.
+    pub(super) has_failover: Notify,
 }
 
 impl GroupSync {
@@ -115,7 +117,10 @@ impl Truncations {
                 ));
             }
             let topics = round.broker.image().topics().len();
-            rest_after_pass(topics).await;
+            tokio::select! {
+                () = rest_after_pass(topics) => {}
+                () = self.has_failover.notified() => {}
+            }
         }
     }
 }
