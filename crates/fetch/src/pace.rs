@@ -51,6 +51,8 @@ pub(crate) struct Pace {
     bytes_per_second: Option<f64>,
     is_tentative: bool,
     next_read_at: Option<Instant>,
+    /// For all fetchers, while the broker throttles.
+    pub(crate) response_bytes_max: Option<i32>,
 }
 
 impl Pace {
@@ -104,6 +106,7 @@ impl Pace {
             _ => self.pause * 3 / 4,
         };
         self.pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
+        self.response_bytes_max.take_if(|_| before.is_none());
         let since = before.map_or(now, |it| it.start);
         self.throttled = Some(since..now + self.pause);
         self.hold(now + self.pause);
