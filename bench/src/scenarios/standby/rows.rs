@@ -6,7 +6,7 @@ use super::Variant;
 
 use crate::goals::{FAR_STANDBY_CASE, STANDBY_CASES};
 
-/// Records per second. Three Kafka brokers leave the machine some idle time at this rate.
+/// Records per second. MirrorMaker 2 and one Kafka broker leave some idle time at this rate.
 pub(super) const RATE: u64 = 500;
 
 #[derive(Clone, Copy)]
