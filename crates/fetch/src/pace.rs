@@ -34,7 +34,7 @@ const AVERAGE_SECONDS: u32 = 15;
 /// A lower average comes from a few reads, and may only mean that another consumer had a burst. Its
 /// pace rises so many times as fast, until the broker has throttled for [`BURST_MAX`].
 const AVERAGE_MIN: f64 = 128e3;
-const HASTE: u32 = 3;
+const HASTE: u32 = 4;
 const BURST_MAX: Duration = Duration::from_secs(25);
 /// With a lower average, nothing is being read.
 const AVERAGE_IDLE: f64 = 8e3;
