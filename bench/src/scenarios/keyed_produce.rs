@@ -73,9 +73,9 @@ impl Scenario for Variant {
     fn about(&self) -> &'static str {
         match self {
             Self::Plain => about!("One node; Kafka does not sync."),
-            Self::BothSync => about!(
-                "One node; Kafka has log.flush.interval.messages=1. Only the rows of 100 partitions."
-            ),
+            Self::BothSync => {
+                about!("One node; Kafka has log.flush.interval.messages=1. Only 100 partitions.")
+            }
             Self::SlowSync => about!("One node; a preloaded library adds 2 ms to each sync."),
         }
     }

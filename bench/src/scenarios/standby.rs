@@ -36,16 +36,16 @@ macro_rules! about {
     ($variant:literal) => {
         concat!(
             $variant,
-            " One Java producer 4.3.1 with its defaults sends values of 1,000 bytes \
-             with random keys to one Kafka broker. Its log is in memory, so that the disk \
-             counts only the destination's writes. Tarn has the file that its setup command \
-             writes, and new nodes for each row. MirrorMaker 2 has its defaults and a checkpoint \
-             connector that syncs offsets, and runs for all rounds. Each warms up at 10,000 records \
-             per second. Each row has a new topic. After 8 s, 20 s give the CPU of both sides and \
-             the disk bytes per replica. For 10 s more, a Java consumer of the destination \
-             measures the lag from the scheduled send time. Then 10 s without the destination give \
-             the source's own CPU. The CPU of JVMs leaves out their JIT compilers. Tarn's \
-             copies are compared byte for byte, and MirrorMaker 2's by their record counts."
+            " One Java producer 4.3.1 with its defaults sends values of 1,000 bytes with random \
+             keys to one Kafka broker. Its log is in memory, so that the disk counts only the \
+             destination's writes. Tarn has the file that its setup command writes, and new nodes \
+             for each row. MirrorMaker 2 has its defaults and a checkpoint connector that syncs \
+             offsets, and runs for all rounds. Each warms up at 10,000 records per second. Each \
+             row has a new topic. After 8 s, 20 s give the CPU of both sides and the disk bytes \
+             per replica. For 10 s more, a Java consumer of the destination measures the lag from \
+             the scheduled send time. Then 10 s without the destination give the source's own \
+             CPU. The CPU of JVMs leaves out their JIT compilers. Tarn's copies are compared byte \
+             for byte, and MirrorMaker 2's by their record counts."
         )
     };
 }
