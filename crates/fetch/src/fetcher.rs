@@ -267,9 +267,8 @@ impl<P: FetchPolicy> Fetcher<P> {
                 continue;
             };
             self.read(&mut connection, first).await?;
-            let pause = self.held_back.take_pause();
-            self.pause(&mut connection, pause).await?;
-            if pause.is_some_and(|it| self.held_back.outlasts(it)) {
+            self.pause(&mut connection).await?;
+            if self.held_back.outlasts_pause() {
                 // A timeout would end the fetcher, and the next one would request too much again.
                 connection = self.connect_again().await?;
                 connected_at = Instant::now();
@@ -305,12 +304,8 @@ impl<P: FetchPolicy> Fetcher<P> {
     }
 
     /// After a response that brought nothing, or all that the broker had.
-    async fn pause(
-        &mut self,
-        connection: &mut Connection,
-        held_back: Option<Duration>,
-    ) -> Result<(), P> {
-        if let Some(pause) = held_back {
+    async fn pause(&mut self, connection: &mut Connection) -> Result<(), P> {
+        if let Some(pause) = self.held_back.take_pause() {
             self.record_progress();
             if let Some(reason) = self.held_back.reason() {
                 self.policy.held_back(&self.assignment.partitions, reason);

@@ -11,12 +11,6 @@ use crate::stalls::{HASTY_ANSWERS, StallCounter};
 
 /// The longest pause for one throttle time of a broker.
 const THROTTLE_MAX: Duration = Duration::from_secs(30);
-/// Up to this throttle time, the cause can be the end of a sample, and not the response's size.
-const SAMPLE: Duration = Duration::from_secs(1);
-/// A longer throttle time shows that the response was far too large for the quota.
-const OVERSIZED_FROM: Duration = Duration::from_secs(2);
-/// A response should then take about this time of the quota.
-const RESPONSE_TIME: Duration = Duration::from_millis(500);
 /// The time between polls under a quota on request time.
 const REST: Duration = Duration::from_millis(300);
 /// So long after the last sign of it. Faster polls can meet it again, which costs seconds of lag.
@@ -83,9 +77,10 @@ impl HeldBack {
     /// what it left out is no news.
     pub(crate) fn end(&mut self, after: Duration, bytes: u64) -> bool {
         if self.throttle_ms > 0 {
+            let pause = Duration::from_millis(self.throttle_ms.unsigned_abs().into());
             // A quota on request time counts throttled requests too, so it would throttle every
             // request that waits only for the throttle time.
-            self.pause = Some((self.throttle_time() + self.rest()).min(THROTTLE_MAX));
+            self.pause = Some((pause + self.rest()).min(THROTTLE_MAX));
             return false;
         }
         if self.moved || bytes > 0 || after >= self.wait / 2 {
@@ -97,26 +92,9 @@ impl HeldBack {
         self.pause.is_none()
     }
 
-    /// Whether the broker ignores this connection for longer than `pause` lasts.
-    pub(crate) fn outlasts(&self, pause: Duration) -> bool {
-        self.throttle_time() > pause
-    }
-
-    fn throttle_time(&self) -> Duration {
-        Duration::from_millis(self.throttle_ms.unsigned_abs().into())
-    }
-
-    /// The size that suits the quota, if a response of at most `bytes` was far too large. Kafka's
-    /// throttle time is at most what the withheld bytes would take of the quota, plus a sample.
-    pub(crate) fn suitable_bytes(&self, bytes: i32) -> Option<i32> {
-        let time = Some(self.throttle_time()).filter(|it| *it > OVERSIZED_FROM)?;
-        Some((f64::from(bytes) * RESPONSE_TIME.div_duration_f64(time - SAMPLE)) as i32)
-    }
-
-    /// The next request is far smaller. Kafka has not counted the withheld bytes, so the throttle
-    /// time is not that of this request.
-    pub(crate) fn shorten_pause(&mut self) {
-        self.pause = Some(RESPONSE_TIME);
+    /// Whether the broker ignores this connection for longer than the pause lasts.
+    pub(crate) fn outlasts_pause(&self) -> bool {
+        Duration::from_millis(self.throttle_ms.unsigned_abs().into()) > THROTTLE_MAX
     }
 
     /// Whether the last response may have met a quota on request time, of which nothing recent is

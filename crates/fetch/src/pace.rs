@@ -34,7 +34,7 @@ const AVERAGE_SECONDS: u32 = 15;
 /// A lower average comes from a few reads, and may only mean that another consumer had a burst. Its
 /// pace rises so many times as fast, until the broker has throttled for [`BURST_MAX`].
 const AVERAGE_MIN: f64 = 128e3;
-const HASTE: u32 = 4;
+const HASTE: u32 = 3;
 const BURST_MAX: Duration = Duration::from_secs(25);
 /// With a lower average, nothing is being read.
 const AVERAGE_IDLE: f64 = 8e3;
@@ -51,8 +51,6 @@ pub(crate) struct Pace {
     bytes_per_second: Option<f64>,
     is_tentative: bool,
     next_read_at: Option<Instant>,
-    /// For all fetchers, while the broker throttles.
-    pub(crate) response_bytes_max: Option<i32>,
 }
 
 impl Pace {
@@ -106,7 +104,6 @@ impl Pace {
             _ => self.pause * 3 / 4,
         };
         self.pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
-        self.response_bytes_max.take_if(|_| before.is_none());
         let since = before.map_or(now, |it| it.start);
         self.throttled = Some(since..now + self.pause);
         self.hold(now + self.pause);

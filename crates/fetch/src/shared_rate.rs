@@ -56,12 +56,7 @@ impl SharedRate {
 
     /// Whether live partitions may wait for other reads. Under a quota, those of other nodes do.
     pub fn has_live(&self, now: Instant) -> bool {
-        self.link.lock().live_until > Some(now) || self.is_throttled(now)
-    }
-
-    /// Whether the broker has recently throttled a response.
-    pub(crate) fn is_throttled(&self, now: Instant) -> bool {
-        self.pace.lock().is_throttled(now)
+        self.link.lock().live_until > Some(now) || self.pace.lock().is_throttled(now)
     }
 
     /// Whether a read that is not for live partitions may be requested.
@@ -126,18 +121,6 @@ impl SharedRate {
     /// A quota of the broker has throttled a response of any reader.
     pub fn throttled(&self, now: Instant) {
         self.pace.lock().throttled(now);
-    }
-
-    /// A larger response can take seconds of the broker's quota.
-    pub(crate) fn response_bytes_max(&self, now: Instant) -> Option<i32> {
-        let pace = self.pace.lock();
-        pace.response_bytes_max.filter(|_| pace.is_throttled(now))
-    }
-
-    /// Lowers [`Self::response_bytes_max`].
-    pub(crate) fn limit_responses(&self, bytes: i32) {
-        let known = &mut self.pace.lock().response_bytes_max;
-        *known = Some(bytes.min(known.unwrap_or(bytes)));
     }
 }
 

@@ -16,7 +16,7 @@ const USUAL_BYTES: i32 = 1 << 20;
 /// The same for a response under a quota.
 const THROTTLED_BYTES: i32 = 128 << 10;
 /// Limits go below those, down to this, when no record has arrived for [`STARVED_AFTER`].
-pub(crate) const BYTES_MIN: i32 = 16 << 10;
+const BYTES_MIN: i32 = 16 << 10;
 const STARVED_AFTER: Duration = Duration::from_secs(11);
 const SHRINK_FACTOR: i32 = 4;
 /// A limit doubles after this many responses with records.

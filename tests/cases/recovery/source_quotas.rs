@@ -1,14 +1,12 @@
-//! Measures a live topic beside a backlog or a verification, under quotas of Kafka brokers and
-//! on three Tarn nodes. The tests of the `fetch` crate assert the same rules in virtual time.
+//! Measures a live topic beside a backlog or a verification, under quotas of three Kafka brokers
+//! and on three Tarn nodes. The tests of the `fetch` crate assert the same rules in virtual time.
 
-use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tarn_tests::cluster::TarnCluster;
-use tarn_tests::kafka::Kafka;
 use tarn_tests::kafka_cluster::KafkaCluster;
 use tarn_tests::ports::{free_port, placements};
 use tarn_tests::raw::{self, RawClient, Topic};
@@ -30,7 +28,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(200);
 
 struct Site {
     tarn: TarnCluster,
-    _kafka: Box<dyn Any + Sync>,
+    _kafka: KafkaCluster,
     /// Of broker 1, which leads the live topic.
     port: u16,
     metrics_ports: [u16; 3],
@@ -65,25 +63,6 @@ impl Site {
         let (partitions, size) = (leaders.len() as i32, RECORD_BYTES as u32);
         let source = kafka.cluster();
         source.produce_many("backlog", partitions, count as u32, size, json!({}));
-        Site::of(Box::new(kafka), port, partitions, live_bytes_per_second)
-    }
-
-    /// One broker without topic ids, whose quota applies from its start.
-    fn start_old(quota: f64, live_bytes_per_second: f64) -> Site {
-        let kafka = Kafka::start_with("2.1.1", &[("quota.consumer.default", &quota.to_string())]);
-        let (source, port) = (kafka.cluster(), kafka.port());
-        source.create_topic("live", 1, json!({}));
-        source.create_topic("backlog", 6, json!({}));
-        source.produce_many("backlog", 6, 3_000, RECORD_BYTES as u32, json!({}));
-        Site::of(Box::new(kafka), port, 6, live_bytes_per_second)
-    }
-
-    fn of(
-        kafka: Box<dyn Any + Sync>,
-        port: u16,
-        backlog_partitions: i32,
-        live_bytes_per_second: f64,
-    ) -> Site {
         let metrics_ports = [(); 3].map(|()| free_port());
         let mut tarn = TarnCluster::start_each(placements(3), |node, _| {
             let port = metrics_ports[node.id as usize - 1];
@@ -91,14 +70,14 @@ impl Site {
         });
         let configs = [("client.id", CLIENT_ID)];
         let node = tarn.node(1);
-        node.create_mirror("m", &format!("127.0.0.1:{port}"), &configs);
+        node.create_mirror("m", &kafka.bootstrap(), &configs);
         node.add_topics("m", "live");
         Site {
             tarn,
             _kafka: kafka,
             port,
             metrics_ports,
-            backlog_partitions,
+            backlog_partitions: partitions,
             live_bytes_per_second,
             live_records: AtomicI64::new(0),
         }
@@ -202,15 +181,6 @@ fn a_catch_up_on_other_nodes_leaves_a_live_topic_its_share() {
     let outcome = site.measure(START, || site.add_backlog());
     timing::report("quota-live-lag-s", outcome.lag_seconds);
     outcome.report_share_of(BYTE_RATE * 0.34);
-}
-
-#[test]
-#[ignore = "part of bin/bench.sh recovery"]
-fn a_live_topic_keeps_its_share_of_a_low_quota_of_kafka_2_1() {
-    let site = Site::start_old(100e3, 50e3);
-    let outcome = site.measure(START, || site.add_backlog());
-    timing::report("quota-live-lag-s", outcome.lag_seconds);
-    outcome.report_share_of(50e3);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::Fetcher;
 use crate::catch_up::{CatchUp, Window};
 use crate::live::{Division, PASSED_OVER_MAX};
+use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
 use crate::throttle::{Demand, Throttling};
 use crate::{FetchPolicy, Moment, SharedRate};
@@ -133,7 +134,7 @@ impl<P: FetchPolicy> Fetcher<P> {
     /// Sizes the next response and admits partitions to it, each with at most `share` bytes.
     pub(super) fn admit(&mut self, share: i32, now: Instant) {
         let unthrottled = self.sizing.bytes_max().min(self.handover_bytes_max());
-        let served_max = self.served_bytes_max(unthrottled, now);
+        let served_max = self.size_limits.apply(Scope::Response, unthrottled);
         let own = &mut self.own;
         let demand = Demand {
             is_behind: own.catch_up.is_behind(),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Fetcher, Result};
 use crate::assignment::TopicIndices;
-use crate::size_limits::{BYTES_MIN, Scope};
+use crate::size_limits::Scope;
 use crate::sizing::{Answer, Sizing};
 use crate::{AfterError, FetchPolicy, Finished, HeldBackReason, Moment, Requested};
 
@@ -35,8 +35,6 @@ pub(super) struct ResponseState {
     received: Moment,
     bytes_to_come: u64,
     number: u64,
-    /// A response has spoken of a partition of this assignment.
-    has_mentioned_any: bool,
     /// By partition the last response that spoke of it.
     answered_in: Vec<u64>,
     /// By partition the last response with records, an error or a redirect for it.
@@ -53,7 +51,6 @@ impl ResponseState {
             received: Moment::now(),
             bytes_to_come: 0,
             number: 0,
-            has_mentioned_any: false,
             answered_in: Vec::new(),
             served_in: Vec::new(),
         }
@@ -61,7 +58,6 @@ impl ResponseState {
 
     /// A new assignment of so many partitions: no response spoke of them yet.
     pub(super) fn forget(&mut self, partitions: usize) {
-        self.has_mentioned_any = false;
         self.answered_in = vec![0; partitions];
         self.served_in = vec![0; partitions];
     }
@@ -94,7 +90,6 @@ impl ResponseState {
 
     /// False when this response spoke of the partition before.
     fn is_first(&mut self, index: usize) -> bool {
-        self.has_mentioned_any = true;
         std::mem::replace(&mut self.answered_in[index], self.number) != self.number
     }
 }
@@ -236,7 +231,11 @@ impl<P: FetchPolicy> Fetcher<P> {
     fn limit_withheld(&mut self, answer: Answer) {
         let (is_empty, now) = (answer.bytes == 0, self.response.begun);
         if matches!(self.held_back.reason(), Some(HeldBackReason::Throttled(_))) {
-            return self.limit_throttled(answer.asked_bytes, now);
+            // A small response fits into the quota before other reads have taken its room.
+            let time = THROTTLED_ROOM + self.held_back.rest() * 2;
+            let needed = self.own.division.bytes_in(time, now);
+            self.size_limits.throttled(needed, now);
+            return;
         }
         // A small response often has no room for another batch.
         if !is_empty && (Sizing::is_full(answer) || self.own.has_small_responses) {
@@ -253,40 +252,6 @@ impl<P: FetchPolicy> Fetcher<P> {
                     .withheld(&self.assignment.partitions[index], bytes);
             }
         }
-    }
-
-    /// A small response fits into the quota before other reads have taken its room.
-    fn limit_throttled(&mut self, asked_bytes: i32, now: Instant) {
-        self.size_limits.throttled(self.needed_bytes(now), now);
-        let own = &self.own;
-        // The first batch of a response can exceed the size that was requested.
-        let batch_bytes = own.division.backlogs.batch_bytes;
-        let most_bytes = asked_bytes.max(batch_bytes.max(own.division.live.batch_bytes));
-        let Some(suitable) = self.held_back.suitable_bytes(most_bytes) else {
-            return;
-        };
-        own.source.limit_responses(suitable.max(BYTES_MIN));
-        let has_backlog = own.catch_up.admitted().any(|it| !own.catch_up.is_live(it));
-        if has_backlog || self.served_bytes_max(asked_bytes, now) < asked_bytes / 2 {
-            self.held_back.shorten_pause();
-        }
-    }
-
-    /// The room for what is usually fetched.
-    fn needed_bytes(&self, now: Instant) -> i32 {
-        let time = THROTTLED_ROOM + self.held_back.rest() * 2;
-        self.own.division.bytes_in(time, now)
-    }
-
-    /// How much of `bytes` the broker is likely to serve in one response.
-    pub(super) fn served_bytes_max(&self, bytes: i32, now: Instant) -> i32 {
-        if !self.response.has_mentioned_any && self.own.source.is_throttled(now) {
-            // One batch, and the ends that show which partitions are backlogs and keep to the pace.
-            return 1;
-        }
-        let bytes = self.size_limits.apply(Scope::Response, bytes);
-        let shared = self.own.source.response_bytes_max(now);
-        shared.map_or(bytes, |it| bytes.min(it.max(self.needed_bytes(now))))
     }
 
     async fn header(&mut self, connection: &Connection, header: &FetchHeader) -> Result<(), P> {

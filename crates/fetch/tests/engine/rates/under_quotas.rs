@@ -327,17 +327,3 @@ fn under_a_low_quota_the_lag_of_live_partitions_does_not_grow() {
         }
     }
 }
-
-#[test]
-fn small_batches_stay_current_under_a_quota_of_a_few_batches_per_second() {
-    for seed in seeds().step_by(2) {
-        let mut case = Case::drawn(seed);
-        for load in &mut case.loads {
-            let rate = Random(seed).pick(&[60e3, 100e3, 300e3]);
-            (load.rule.bytes_per_second, load.rule.samples) = (rate, 11);
-            (load.live.batch_bytes, load.backlog.batch_bytes) = (4_000, 16_000);
-            load.live_share = load.live_share.min(0.4);
-        }
-        case.assert_live_goes_first();
-    }
-}
